@@ -3,9 +3,12 @@
 use crate::request::{Cluster, MAX_WARNINGS};
 use floe_control::cron::Schedule;
 use floe_model::{
-    Job, Timestamp,
+    Job, Task, TaskGroup, Timestamp,
+    app::mount_targets,
     backup_policy::{BackupPolicy, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
+    container::image_setting,
     data_volume::DataVolume,
+    stage::STAGE_KEY,
     volume_operation::{VolumeKind, VolumeRef},
 };
 use std::collections::BTreeSet;
@@ -47,7 +50,32 @@ pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
         )
     });
     let ended = cluster.stored(job).map(|stored| ended(job, stored)).unwrap_or_default();
-    unsaved.chain(ended).chain(conflicts(job, cluster)).take(MAX_WARNINGS).collect()
+    unsaved.chain(ended).chain(unsaved_databases(job, cluster)).chain(conflicts(job, cluster)).take(MAX_WARNINGS).collect()
+}
+
+/// The volumes that the group mounts into the image of a well-known database. This is only for advice.
+pub fn database_volumes(group: &TaskGroup) -> Vec<DataVolume> {
+    const IMAGES: [&str; 9] = ["postgres", "postgresql", "postgis", "pgvector", "timescaledb", "mariadb", "mysql", "mongo", "mongodb"];
+    let is_database = |task: &&Task| {
+        let name = image_setting(task, "image").and_then(|image| image.rsplit('/').next()?.split([':', '@']).next());
+        name.is_some_and(|name| IMAGES.contains(&name))
+    };
+    let mut volumes = DataVolume::of_group(group, "");
+    volumes.retain(|volume| {
+        group.tasks.iter().filter(is_database).flat_map(|task| mount_targets(group, task, volume)).any(|at| !at.has_files)
+    });
+    volumes
+}
+
+/// Only the version that adds the database warns.
+fn unsaved_databases(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
+    if job.job_type.is_batch() || cluster.state.namespace(&job.namespace).is_some_and(|own| own.meta.contains_key(STAGE_KEY)) {
+        return Vec::new();
+    }
+    let known: Vec<_> = cluster.stored(job).iter().flat_map(|old| &old.task_groups).flat_map(database_volumes).collect();
+    let unsaved = job.task_groups.iter().filter(|group| group.backup.is_none());
+    let new = unsaved.filter_map(|group| database_volumes(group).into_iter().find(|volume| !known.contains(volume)));
+    new.map(|volume| format!("the database in {volume} is not backed up: add a `backup` block, or in Compose x-floe.backup")).collect()
 }
 
 /// The volumes that the job backs up on a schedule. The first allocation of a group stands for all.
@@ -95,7 +123,6 @@ fn conflicts(job: &Job, cluster: &Cluster<'_>) -> BTreeSet<String> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use floe_model::TaskGroup;
 
     fn job(schedule: &str) -> Job {
         let backup = Some(BackupPolicy { schedule: schedule.to_owned(), ..BackupPolicy::default() });

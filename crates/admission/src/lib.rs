@@ -37,6 +37,7 @@ mod secrets;
 mod spec;
 mod uploads;
 
+pub use backups::database_volumes;
 pub use pending::Pending;
 pub use pipeline::{admit, needs_current_state, validate, validate_with};
 pub use prefill::{clear_unstated, prefill};

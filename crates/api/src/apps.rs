@@ -57,6 +57,9 @@ wire! {
         "FirstRelease" first_release: u64,
         "LastRelease" last_release: u64,
         "InUse" is_in_use: bool,
+        /// The results of its drills.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Drill" drill: Option<floe_model::volume_operation::DrillStatus>,
         "LastBackupTime" last_backup_time: Timestamp,
     }
 }

@@ -49,6 +49,12 @@ wire! {
         "Moved" moved: bool,
         /// The running operation, if any.
         "OperationID" operation_id: String,
+        /// The results of its drills.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Drill" drill: Option<floe_model::volume_operation::DrillStatus>,
+        /// Whether a database writes it, and no `backup` block covers it.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "UnsavedDatabase" is_unsaved_database: bool,
     }
 
     /// Starts a backup of a volume, and of the others that its allocation writes.
@@ -98,6 +104,15 @@ wire! {
         /// Leaves out the other volumes of a backup's set. A `TargetName` implies this.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Only" only: bool,
+        /// Brings back what the volume's last restore replaced, in all volumes of that restore.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Undo" undo: bool,
+        /// The job that loads a dump into the target, if that version is not registered yet.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Job" job: Option<floe_model::Job>,
+        /// The app of that job, whose secrets it reads.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "App" app: String,
         /// Validates the request and returns the operation, without an ID, instead of starting it.
         "DryRun" dry_run: bool,
     }
@@ -134,7 +149,7 @@ wire! {
     pub struct VolumeOperationDetails {
         "ID" id: String,
         "Namespace" namespace: Namespace,
-        /// `backup`, `restore` or `move`.
+        /// `backup`, `restore`, `move` or `drill`.
         "Type" operation_type: String,
         /// The volume that is backed up or moved. For a restore, the volume that the target replaces, if any.
         "Source" source: Option<VolumeLocation>,
@@ -174,6 +189,9 @@ wire! {
         /// The other operations of the set. Set only in the response that starts it.
         "Together" together: Vec<VolumeSetMember>,
         "Scheduled" scheduled: bool,
+        /// Whether the node keeps what this restore replaces.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Undoable" is_undoable: bool,
         "StartTime" start_time: Timestamp,
         "EndTime" end_time: Timestamp,
         "CreateIndex" create_index: u64,
@@ -204,6 +222,9 @@ wire! {
         "ClusterID" cluster_id: String,
         /// The identity of the volume's data; empty if unknown.
         "DataID" data_id: String,
+        /// The preset that made a dump, or `custom`; empty for files.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "Dump" dump: String,
         /// The backups that were made together with this one.
         "Set" set: Option<floe_model::volume_operation::VolumeSet>,
     }

@@ -7,6 +7,7 @@ mod consoles;
 mod control_loop;
 mod controller;
 mod csi;
+mod drill_schedule;
 mod driver;
 pub mod floating_ip;
 mod gc;
@@ -63,6 +64,7 @@ impl Server {
         each(term, volume_operations::Driver::operations, volume_operations::Driver::new);
         each(term, volume_marks::Order::all, |_, order| order);
         one(term, |_| backup_schedule::BackupSchedule);
+        one(term, |_| drill_schedule::DrillSchedule);
         one(term, |_| volume_sizes::Sizes::default());
         one(term, |_| volume_release::Release);
         one(term, repository_maintenance::Maintainer::new);

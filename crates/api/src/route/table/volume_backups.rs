@@ -15,6 +15,14 @@ routes! {
     RestoreVolume: Put "/v1/volumes/restore", Namespace(Cap::HostVolumeCreate), Server,
         types::VolumeRestoreRequest => types::VolumeOperationDetails, [restricted, slow, idempotent], volume_backups::restore::start().await;
 
+    /// Start a [drill](../reference/databases.md#drills). Also needs `submit-job` and, for a host volume, `mount-readonly`.
+    DrillVolume: Put "/v1/volumes/drill", Namespace(Cap::HostVolumeCreate), Server,
+        types::VolumeRestorePart => types::VolumeOperationDetails, [restricted, slow, idempotent], volume_backups::databases::drill().await;
+
+    /// Download the dump with the ID `backup`, or the volume's latest. It needs the same permissions as a drill.
+    VolumeDump: Get "/v1/volumes/dump", Namespace(Cap::HostVolumeCreate), Server,
+        () => Raw, [slow, query("name kind node backup")], volume_backups::databases::dump().await;
+
     /// Start a move. Also needs `submit-job` and, for a host volume, `mount-readwrite`.
     MoveVolume: Put "/v1/volumes/move", Namespace(Cap::HostVolumeCreate), Server,
         types::VolumeMoveRequest => types::VolumeOperationDetails, [restricted, slow, idempotent], volume_backups::start::relocate().await;

@@ -78,7 +78,6 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
 pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> anyhow::Result<ExitCode> {
     let (first, rest) = args.volumes.split_first().context("name a volume")?;
     let mut request = VolumeRestoreRequest {
-        source_namespace: Default::default(),
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
         only: args.only || compat::keeps(compat::Release::V0_1),
@@ -87,6 +86,7 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         target_name: args.to.clone().unwrap_or_default(),
         target_node: args.to_node.clone().unwrap_or_default(),
         dry_run: true,
+        ..VolumeRestoreRequest::default()
     };
     let offers_set = !args.yes && !request.only && args.to.is_none() && std::io::stdin().is_terminal();
     if offers_set {

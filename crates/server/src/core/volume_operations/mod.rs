@@ -1,6 +1,7 @@
 //! What the controllers and the endpoints of volume backups, restores and moves share. `floe_control::volumes` makes the decisions.
 
 pub(crate) mod catalog;
+pub(crate) mod drills;
 pub(crate) mod repository;
 pub(crate) mod sets;
 pub(crate) mod steps;

@@ -110,6 +110,10 @@ fn volume(state: &State, app: &App, DataUse { mount, first_release, last_release
     volume.first_release = *first_release;
     volume.last_release = *last_release;
     volume.is_in_use = state.job(&key).is_some_and(|job| !job.stop && mounts(job).iter().any(|own| own.is_same(mount)));
+    let drills = copies.iter().filter_map(|copy| state.volume_status(&copy.key())?.drill.clone());
+    volume.drill = drills.min_by_key(|drill| (drill.error.is_empty(), drill.last_success));
+    // The error may quote the task's output, which a reader of jobs may not see.
+    volume.drill.iter_mut().filter(|drill| !drill.error.is_empty()).for_each(|drill| drill.error = "see floe volume status".to_owned());
     volume.last_backup_time =
         oldest(copies.iter().filter_map(|copy| Some(state.volume_status(&copy.key())?.last_backup.as_ref()?.end_time)));
     volume

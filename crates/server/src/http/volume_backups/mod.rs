@@ -1,9 +1,11 @@
 //! Endpoints for volume backups, restores and moves. Starting one only writes its row; the leader does the work.
 
 pub(super) mod accept;
+pub(super) mod databases;
 pub(super) mod restore;
 mod select;
 pub(super) mod start;
+mod undo;
 mod views;
 
 use super::{
@@ -79,6 +81,10 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
         if let Some(mismatch) = state.volume_mark(&known.volume.key()).and_then(|mark| mark.mismatch()).filter(|_| known.hold.is_none()) {
             row.hold = format!("{} {mismatch}", known.volume);
         }
+        let groups = known.users.iter().filter_map(|user| state.job(&user.job).filter(|job| !job.stop)?.group(&user.group));
+        row.is_unsaved_database = known.policy.is_none()
+            && state.namespace(namespace).is_some_and(|own| !own.meta.contains_key(floe_model::stage::STAGE_KEY))
+            && groups.flat_map(floe_admission::database_volumes).any(|data| known.volume.is_named_by(&data));
         if !has_repository {
             row.next_backup_time = floe_model::Timestamp::NEVER;
         }

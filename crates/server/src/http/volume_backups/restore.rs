@@ -1,9 +1,9 @@
 //! Starts restores: chooses the backup and the target, and decides what the target replaces.
 
 use super::{
-    list_repository, select,
+    databases, list_repository, select,
     start::{begin, is_in_use, job_of, join, rehearse, submit},
-    views,
+    undo, views,
 };
 use crate::{
     core::volume_operations::{
@@ -54,6 +54,9 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let requests = split(&request)?;
     // The caller could read the restored files with a job.
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
+    if request.undo {
+        return launch(ctx, &earlier, &request, undo::plan(ctx, &earlier, &namespace, &request)?, &[]).await;
+    }
     let source = source_namespace(ctx, &request, &namespace)?;
     let (server, listing) = (ctx.server()?, list_repository(ctx).await?);
     let (state, mut backups) = (linearizable(server).await?, floe_restic::volume_backups(&listing.snapshots));
@@ -87,7 +90,15 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
                  overwrite its data"
             )));
         }
-        Ok(DataOperation { bytes: backup.labels.bytes, migrations: migrations_of(&state, &namespace, backup), ..operation })
+        let scratch = databases::loader(ctx, &state, request, backup, &target)?;
+        let replaced = undo::replaced_by(&state, &operation);
+        Ok(DataOperation {
+            scratch,
+            replaced,
+            bytes: backup.labels.bytes,
+            migrations: migrations_of(&state, &namespace, backup),
+            ..operation
+        })
     };
     let named = choose_parts(&state, &source, requests, &backups, server.now())?;
     let mut operations = named.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?;
@@ -98,18 +109,30 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     if may_come_along(ctx, &state, &namespace, &named, &unnamed).await? {
         operations.extend(unnamed.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?);
     }
-    let warning = warnings(&state, &operations).join("; ");
+    launch(ctx, &state, &request, operations, &backups).await
+}
+
+async fn launch(
+    ctx: &Ctx,
+    state: &State,
+    request: &VolumeRestoreRequest,
+    mut operations: Vec<DataOperation>,
+    backups: &[VolumeBackup],
+) -> Result<Reply, Failure> {
+    let mut found = warnings(state, &operations);
+    let chosen = backups.iter().filter(|backup| operations.iter().any(|operation| operation.snapshot_id == backup.id));
+    found.extend(chosen.filter_map(|backup| databases::torn_warning(state, backup)));
     let Some(first) = operations.first_mut() else { return Err(Failure::bad("name a volume or a snapshot")) };
-    first.warning = warning;
+    first.warning = found.join("; ");
     let first = first.clone();
-    check(ctx, &state, &request, &operations).await?;
+    check(ctx, state, request, &operations).await?;
     if request.dry_run {
-        return Reply::plain(&views::started(&first, operations.iter().skip(1), &backups));
+        return Reply::plain(&views::started(&first, operations.iter().skip(1), backups));
     }
     for operation in &operations {
-        super::accept::recreate(ctx, &state, worked_on(operation)).await?;
+        super::accept::recreate(ctx, state, worked_on(operation)).await?;
     }
-    submit(ctx, operations, &backups).await
+    submit(ctx, operations, backups).await
 }
 
 /// The migrations that a backup has, if it says so. Those of another namespace have other digests.
@@ -344,7 +367,7 @@ async fn check(ctx: &Ctx, state: &State, request: &VolumeRestoreRequest, operati
 }
 
 /// The volume that was backed up, as its snapshot describes it.
-fn origin(backup: &VolumeBackup) -> VolumeRef {
+pub(super) fn origin(backup: &VolumeBackup) -> VolumeRef {
     let labels = &backup.labels;
     VolumeRef {
         namespace: Namespace::new(&labels.namespace),
@@ -374,7 +397,7 @@ fn copies(state: &State, like: &VolumeRef) -> Vec<KnownVolume> {
 }
 
 /// Picks one of `backups`, which are those of the namespace, oldest first.
-fn choose_backup(
+pub(super) fn choose_backup(
     state: &State,
     namespace: &Namespace,
     request: &VolumeRestoreRequest,

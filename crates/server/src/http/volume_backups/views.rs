@@ -36,6 +36,8 @@ pub(super) fn overview(known: &KnownVolume, namespace: &Namespace, now: Timestam
         last_backup_id: last.map(|backup| backup.snapshot_id.clone()).unwrap_or_default(),
         last_consistency: last.map(|backup| consistency(backup.consistency, backup.has_commands, &backup.dump)).unwrap_or_default(),
         last_error: status.error,
+        drill: status.drill,
+        is_unsaved_database: false,
         hold: known.hold.as_ref().map(ToString::to_string).unwrap_or_default(),
         moved: known.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved),
         operation_id: known.operation.as_ref().map(|operation| operation.id.clone()).unwrap_or_default(),
@@ -78,6 +80,7 @@ pub(super) fn details(op: &DataOperation, activity: Option<Activity>) -> VolumeO
         set_id: op.set.as_ref().map(|set| set.id.clone()).unwrap_or_default(),
         together: Vec::new(),
         scheduled: !op.scheduled_for.is_never(),
+        is_undoable: op.replaced.is_some(),
         start_time: op.start_time,
         end_time: op.end_time,
         create_index: op.create_index,
@@ -149,5 +152,6 @@ pub(super) fn backup(backup: &floe_restic::VolumeBackup) -> VolumeBackup {
         cluster_id: labels.cluster,
         data_id: labels.data_id,
         set: labels.set,
+        dump: labels.dump,
     }
 }

@@ -1,0 +1,54 @@
+//! Starts scheduled drills, one at a time on each node.
+
+use super::{Controller, Next, Pass, Term};
+use crate::core::{
+    Server,
+    volume_operations::{drills, propose, repository},
+};
+use floe_control::{cron::Schedule, volumes::schedule::due_drill};
+use floe_model::{
+    Timestamp,
+    backup_policy::DATABASES_SINCE,
+    volume_operation::{DataOperation, OperationKind, VolumeRef},
+};
+use floe_restic::{BackupState, volume_backups};
+use floe_state::{State, known_volumes::VolumePolicy, volume_operations::DataChange};
+use std::time::Duration;
+
+pub(crate) struct DrillSchedule;
+
+impl Controller for DrillSchedule {
+    type Context = Term;
+    const NAME: &str = "drill-schedule";
+    const PERIOD: Duration = Duration::from_secs(10);
+    const SINCE: u32 = DATABASES_SINCE;
+    const DELAY: Duration = Self::PERIOD;
+
+    async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
+        let state = server.view();
+        for (volume, block) in state.volume_policies() {
+            let Some(scheduled_for) = due(&server.view(), &volume, &block, server.now()) else { continue };
+            // An operation that starts with an error records it.
+            let failed = |error| vec![DataOperation { error, ..drills::drill_of(&volume, &block) }];
+            let mut operations = plan(server, &state, &volume, &block).await.unwrap_or_else(failed);
+            operations.iter_mut().for_each(|operation| operation.scheduled_for = scheduled_for);
+            let started = propose(server, DataChange::start(operations, false)).await;
+            started.map_err(|error| format!("failed to start a drill of {volume}: {error}"))?;
+        }
+        Ok(Next::Idle)
+    }
+}
+
+fn due(state: &State, volume: &VolumeRef, block: &VolumePolicy, now: Timestamp) -> Option<Timestamp> {
+    let schedule = Schedule::parse(&block.policy.drills().filter(|_| !block.job.stop)?).ok()?;
+    let time = due_drill(&schedule, Timestamp(block.job.submit_time), state.volume_status(&volume.key())?, now)?;
+    let is_busy = state.running_data_operations().any(|other| other.kind == OperationKind::Drill && other.volume.node_id == volume.node_id);
+    (state.node(&volume.node_id)?.is_schedulable() && !is_busy && state.operation_on(&volume.key()).is_none()).then_some(time)
+}
+
+async fn plan(server: &Server, state: &State, volume: &VolumeRef, block: &VolumePolicy) -> Result<Vec<DataOperation>, String> {
+    let last = state.volume_status(&volume.key()).and_then(|status| status.last_backup.as_ref()).ok_or("the volume has no backup")?;
+    let backups = volume_backups(&repository::listing(server, &repository::configured(server)?).await?.snapshots);
+    let chosen = backups.iter().find(|backup| backup.state == BackupState::Complete && backup.id.starts_with(&last.snapshot_id));
+    drills::plan(state, volume, block, chosen.ok_or("the last backup is missing from the repository")?, &backups)
+}

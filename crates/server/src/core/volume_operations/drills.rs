@@ -1,0 +1,42 @@
+//! Plans the operations of a drill.
+
+use super::{sets::Sets, steps::capable_node};
+use floe_control::volumes::scratch_job::{self, Purpose};
+use floe_model::volume_operation::{DataOperation, OperationKind, VolumeRef};
+use floe_restic::VolumeBackup;
+use floe_state::{State, known_volumes::VolumePolicy};
+
+/// A drill that has no backup yet.
+pub(crate) fn drill_of(volume: &VolumeRef, block: &VolumePolicy) -> DataOperation {
+    DataOperation { kind: OperationKind::Drill, volume: volume.clone(), job_id: block.job.id.clone(), ..DataOperation::default() }
+}
+
+/// One operation for each volume in the set of `chosen`, which is a backup of `volume`. The first has the scratch task.
+pub(crate) fn plan(
+    state: &State,
+    volume: &VolumeRef,
+    block: &VolumePolicy,
+    chosen: &VolumeBackup,
+    backups: &[VolumeBackup],
+) -> Result<Vec<DataOperation>, String> {
+    let node = capable_node(state, volume, true)?;
+    if !state.knows_dumps(volume) {
+        return Err(format!("drills need the servers and node {} to be upgraded", node.name));
+    }
+    let rest = Sets::new(backups).rest(chosen).ok_or("the backup's set is incomplete")?;
+    let others = state.saved_with(volume);
+    let is_of = |backup: &VolumeBackup, other: &VolumeRef| backup.labels.name == other.name && backup.labels.is_named == other.is_named();
+    let mut members = vec![(volume, chosen)];
+    members.extend(others.iter().filter_map(|other| Some((other, *rest.iter().find(|backup| is_of(backup, other))?))));
+    let dumped = block.job.group(&block.group).and_then(|group| block.policy.dumped(group, &block.alloc_name));
+    members.sort_by_key(|(volume, backup)| (backup.labels.dump.is_empty(), !dumped.as_ref().is_some_and(|data| volume.is_named_by(data))));
+    let dump = members.first().map_or("", |(_, backup)| &backup.labels.dump);
+    let volumes = members.iter().map(|(volume, _)| (*volume, volume.name.as_str())).collect();
+    let mut scratch = Some(scratch_job::plan(&block.job, &Purpose { volumes, dump, is_drill: true, node })?);
+    let operation = |(volume, backup): (_, &VolumeBackup)| DataOperation {
+        snapshot_id: backup.id.clone(),
+        scratch: scratch.take(),
+        ..drill_of(volume, block)
+    };
+    Ok(members.into_iter().map(operation).collect())
+}
