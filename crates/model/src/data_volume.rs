@@ -6,7 +6,11 @@ use crate::{
     Job, Nanos, Node, Task, TaskGroup, Value,
     bind_mount::BindMount,
     container::{
-        blocks, compose::Compose, config_strings, image_setting, is_valid_name, network_volume::is_network_volume, requirements::is_volume,
+        blocks,
+        compose::{Compose, volume_mounts, volume_option},
+        config_strings, image_setting, is_valid_name,
+        network_volume::is_network_volume,
+        requirements::is_volume,
     },
     host_volume::{AccessMode, VolumeClaim},
     ids::alloc_index,
@@ -64,11 +68,9 @@ impl DataVolume {
         let host = group.volumes.iter().filter(|(label, request)| request.volume_type == HOST_VOLUME && is_written(group, label, request));
         let host = host.map(|(_, request)| (volume(request.source_of(alloc_index(alloc_name)), false), AccessMode::of(request)));
         host.chain(
-            group
-                .tasks
-                .iter()
-                .flat_map(|task| written_named_volumes(task, alloc_name))
-                .map(|name| (volume(name, true), AccessMode::Writer)),
+            group.tasks.iter().flat_map(|task| written_named_volumes(task, alloc_name)).map(|name| {
+                (volume(name.clone(), true), if is_shared(group, &name) { AccessMode::MultiWriter } else { AccessMode::Writer })
+            }),
         )
         .collect()
     }
@@ -94,6 +96,20 @@ impl fmt::Display for DataVolume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} volume {:?}", if self.is_named { "named" } else { "host" }, self.name)
     }
+}
+
+/// Whether a mount declares that its named volume may have several writers.
+pub fn is_shared_mount(mount: &Value) -> bool {
+    volume_option(mount, "access_mode") == Some(AccessMode::MultiWriter.as_str())
+}
+
+/// Whether the group declares that for this named volume.
+pub fn is_shared(group: &TaskGroup, name: &str) -> bool {
+    group
+        .tasks
+        .iter()
+        .flat_map(volume_mounts)
+        .any(|mount| is_shared_mount(mount) && mount.get("source").is_some_and(|source| source == name))
 }
 
 /// Whether a host volume holds data that only `node` has; `None` if the node does not report it.

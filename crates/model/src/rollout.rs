@@ -6,6 +6,7 @@ use crate::{
     bind_mount::BindMount,
     container::{blocks, config_strings, image_setting, requirements::is_volume},
     container_network::is_isolated,
+    data_volume::is_shared_mount,
     deployment::DeploymentState,
     group::{HealthCheck, UpdateStrategy},
     service::{CheckStatus, Service},
@@ -95,7 +96,9 @@ fn shared_state_reason(task: &Task) -> Option<&'static str> {
         let source = mount.get("source").and_then(Value::as_str).unwrap_or_default();
         mount.get("readonly") != Some(&Value::Bool(true)) && !source.is_empty() && (is_volume(mount) || is_outside(source))
     };
-    if config_strings(task, "volumes").into_iter().any(writes_volume) || values("mount").chain(values("mounts")).any(writes_mount) {
+    if config_strings(task, "volumes").into_iter().any(writes_volume)
+        || values("mount").chain(values("mounts")).filter(|mount| !is_shared_mount(mount)).any(writes_mount)
+    {
         return Some("a writable bind mount or named volume");
     }
     let is_exclusive = task.is_privileged() || EXCLUSIVE_SETTINGS.into_iter().flat_map(values).any(|value| value != "");

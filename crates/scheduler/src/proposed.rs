@@ -145,6 +145,11 @@ impl<'a> ProposedState<'a> {
         self.placements.push(alloc);
     }
 
+    /// The new allocations.
+    pub(crate) fn placements(&self) -> &[Allocation] {
+        &self.placements
+    }
+
     /// Updates an allocation in place. Its resources do not change.
     pub(crate) fn update(&mut self, alloc: Allocation) {
         self.updates.push(alloc);

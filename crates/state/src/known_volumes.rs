@@ -8,12 +8,12 @@
 use crate::{State, volume_holds::mounted_by, volume_operations::DataRefusal};
 use floe_model::{
     AllocId, Allocation, HostVolume, Job, JobKey, Namespace, NodeId, VolumeId,
-    backup_policy::BackupPolicy,
+    backup_policy::{BackupPolicy, DATABASES_SINCE},
     container::compose::is_compose,
     data_volume::DataVolume,
     disconnect::group_of,
     host_volume::VolumeClaim,
-    ids::short,
+    ids::{alloc_index, short},
     volume_mark::MARKS_SINCE,
     volume_operation::{DataOperation, HoldReason, VolumeBackupStatus, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
@@ -202,6 +202,12 @@ impl State {
     /// All known volumes, by node. The time that this takes grows with the number of allocations.
     pub fn known_volumes(&self) -> Vec<KnownVolume> {
         self.volumes_on(None).into_values().collect()
+    }
+
+    /// Whether the user is only the claim of an instance that a lower count has removed.
+    pub fn is_surplus(&self, user: &VolumeUser) -> bool {
+        let count = self.job(&user.job).and_then(|job| job.group(&user.group)).map_or(0, |group| group.count());
+        self.cluster_version() >= DATABASES_SINCE && user.alloc_id.is_empty() && count > 0 && alloc_index(&user.alloc_name) >= Some(count)
     }
 
     /// One known volume.

@@ -112,7 +112,7 @@ fn volume(r: &mut Report, block: &Value) {
     let is_valid = source.is_empty() || source.contains("${") || is_valid_name(source);
     r.refuse_if(!is_valid, "source", "a volume name has letters, digits, '_', '.' and '-'; for a path, set type to \"bind\"");
     for options in block.get("volume_options").into_iter().flat_map(blocks) {
-        r.within("volume_options", |r| refuse_unknown_keys(r, options, &["no_copy", "driver_config", "subpath", "files"]));
+        r.within("volume_options", |r| refuse_unknown_keys(r, options, &["no_copy", "driver_config", "subpath", "files", "access_mode"]));
         let is_unset_or = |key: &str, is_valid: &dyn Fn(&str) -> bool| {
             options.get(key).is_none_or(|value| value.is_null() || value.as_str().is_some_and(is_valid))
         };
@@ -121,6 +121,11 @@ fn volume(r: &mut Report, block: &Value) {
             !is_unset_or("subpath", &|path| is_named && is_subpath(path)),
             "subpath",
             "write a relative path in a named volume of the node",
+        );
+        r.refuse_if(
+            !is_unset_or("access_mode", &|_| is_named && !source.contains("${") && crate::data_volume::is_shared_mount(block)),
+            "access_mode",
+            "only \"single-node-multi-writer\" can be set, for a named volume of the node with a fixed name",
         );
         let is_usable = |image: &str| UploadRef::image(image).is_some() && volume_option(block, "subpath").is_some();
         r.refuse_if(!is_unset_or("files", &is_usable), "files", "name an image from floe image push files:PATH, and set subpath");

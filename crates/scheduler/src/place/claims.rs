@@ -1,7 +1,14 @@
 //! Placement of an allocation whose predecessor left data on a node.
 
 use super::{PlacementRequest, Placer, SearchStats, score_meta};
-use floe_model::{Node, alloc::AllocationMetric, data_volume::DataVolume, ids::short, phrase::Phrase, volume_operation::HoldReason};
+use floe_model::{
+    Node, NodeId,
+    alloc::AllocationMetric,
+    data_volume::{DataVolume, is_shared},
+    ids::short,
+    phrase::Phrase,
+    volume_operation::HoldReason,
+};
 use floe_state::{host_volumes::PendingAlloc, volume_claims::DataLocation};
 
 impl<'a> Placer<'a> {
@@ -60,6 +67,26 @@ impl<'a> Placer<'a> {
             stats.alloc_filtered.insert(self.claim_filter_reason(unmet.unwrap_or(first), has_writer).into(), others);
         }
         Err(Box::new(self.metric(request.group, stats)))
+    }
+
+    /// Where this plan has put the first writer of a shared named volume, which has no claim yet.
+    pub(super) fn node_of_shared_volume(&self, request: &PlacementRequest) -> Option<NodeId> {
+        let group = self.rules.get(request.group)?.spec;
+        let mut shared =
+            DataVolume::of_group(group, &request.name).into_iter().filter(|data| data.is_named && is_shared(group, &data.name));
+        shared.find_map(|data| {
+            let mut placed = self.proposed.placements().iter();
+            Some(placed.find(|alloc| self.job.group(&alloc.task_group).is_some_and(|other| is_shared(other, &data.name)))?.node_id.clone())
+        })
+    }
+
+    pub(super) fn place_beside(&mut self, request: &PlacementRequest, node: &NodeId) -> Result<(), Box<AllocationMetric>> {
+        let mut stats = SearchStats::default();
+        let ranked = self.candidates.position(node).and_then(|at| self.rank_node(at, self.candidates.get(at)?, request, &mut stats));
+        let metric = self.metric(request.group, stats);
+        let Some(ranked) = ranked else { return Err(Box::new(metric)) };
+        self.commit(request, &ranked, metric);
+        Ok(())
     }
 
     /// The description of an allocation that starts on `node` while its data is elsewhere; otherwise empty.

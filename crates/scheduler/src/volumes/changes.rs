@@ -2,10 +2,12 @@
 
 use floe_model::{
     Job, NodeId, TaskGroup, Timestamp,
-    data_volume::{DataVolume, Mobility, is_local},
-    ids::alloc_name,
+    data_volume::{DataVolume, Mobility, is_local, is_shared},
+    host_volume::VolumeClaim,
+    ids::{alloc_index, alloc_name, short},
 };
 use floe_state::{State, host_volumes::PendingAlloc};
+use std::collections::BTreeSet;
 
 /// How many allocations the warnings list by name.
 const MAX_NAMED: usize = 5;
@@ -16,6 +18,7 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
     lines.extend(job.task_groups.iter().flat_map(|group| failover_warning(view, job, group)));
     lines.extend(job.task_groups.iter().filter_map(|group| super::renames::unused_data_warning(view, job, group)));
     lines.extend(job.task_groups.iter().filter_map(|group| unreported_node_warning(view, job, group)));
+    lines.extend(job.task_groups.iter().flat_map(|group| copy_warnings(view, job, group)).take(MAX_NAMED));
     if !job.task_groups.iter().any(|group| may_move(view, job, group)) {
         return lines;
     }
@@ -51,6 +54,34 @@ pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64
     let more = moves.len().saturating_sub(MAX_NAMED);
     lines.extend(moves.into_iter().take(MAX_NAMED));
     lines.extend((more > 0).then(|| format!("{more} more volumes are left behind")));
+    lines
+}
+
+/// Warns of the copies that a lower count leaves, and of a shared volume that has had several since before it was shared.
+fn copy_warnings(view: &State, job: &Job, group: &TaskGroup) -> BTreeSet<String> {
+    let stored = view.job(&job.key()).and_then(|old| old.group(&group.name)).map_or(0, TaskGroup::count);
+    let index = |claim: &VolumeClaim| alloc_index(&claim.alloc_name).unwrap_or(0);
+    let claims = view.claims_of_job(&job.key()).filter(|claim| !claim.released && claim.task_group == group.name);
+    let (kept, surplus): (Vec<_>, Vec<_>) = claims.partition(|claim| index(claim) < group.count());
+    let nodes_of = |claim: &VolumeClaim| {
+        kept.iter().filter(|other| other.volume_name == claim.volume_name).map(|other| &other.node_id).collect::<Vec<_>>()
+    };
+    let mut lines = BTreeSet::new();
+    for claim in surplus.iter().filter(|claim| index(claim) < stored && !kept.is_empty() && !nodes_of(claim).contains(&&claim.node_id)) {
+        lines.insert(format!(
+            "group {:?}: the lower count leaves {} behind, whose files no instance has",
+            group.name,
+            view.claimed_volume(claim)
+        ));
+    }
+    for claim in kept.iter().filter(|claim| is_shared(group, &claim.volume_name) && nodes_of(claim).first() != Some(&&claim.node_id)) {
+        lines.insert(format!(
+            "{} stays on a separate copy, {}: copy its files to the first instance, run floe volume claim delete {}, and stop its allocation",
+            claim.alloc_name,
+            view.claimed_volume(claim),
+            short(&claim.id)
+        ));
+    }
     lines
 }
 

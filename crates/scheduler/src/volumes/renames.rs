@@ -4,7 +4,7 @@ use crate::feasible::{Requirements, cache::FeasibilityCache, is_in_datacenter_an
 use floe_model::{
     Job, JobType, TaskGroup,
     app::APPS_SINCE,
-    data_volume::{DataVolume, Mobility},
+    data_volume::{DataVolume, Mobility, is_shared},
     host_volume::{AccessMode, VolumeClaim},
     ids::{alloc_index, alloc_name},
     volume_mark::MARKS_SINCE,
@@ -18,6 +18,9 @@ pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> V
     let mut known = view.data_locations(pending);
     if view.cluster_version() >= APPS_SINCE {
         for volume in DataVolume::all(job, group, name) {
+            if volume.is_named && is_shared(group, &volume.name) && existing_copy(view, pending, &volume).is_some() {
+                known.retain(|data| data.volume != volume || data.is_required);
+            }
             if volume.is_named
                 && known.iter().all(|data| data.volume != volume)
                 && let Some(claim) = existing_copy(view, pending, &volume)
@@ -43,6 +46,12 @@ pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> V
 /// Where a named volume that is new to `pending` already is: with another job of its app, or where a restore has put its only copy.
 fn existing_copy<'a>(view: &'a State, pending: PendingAlloc<'_>, volume: &DataVolume) -> Option<&'a VolumeClaim> {
     let job = pending.job;
+    if is_shared(pending.group, &volume.name) {
+        let claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim) && !claim.released);
+        if let Some(claim) = claims.min_by_key(|claim| (claim.job_id != job.id, alloc_index(&claim.alloc_name))) {
+            return Some(claim);
+        }
+    }
     if volume.mobility(pending.group) != Mobility::Pinned {
         return None;
     }

@@ -87,7 +87,15 @@ impl Written<'_> {
             (is_service && group.canaries() > 0, "a canary and the old allocation".to_owned(), "remove canary"),
             (is_service && starts_first, "the new and the old allocation".to_owned(), "remove order = \"start_first\""),
         ];
-        overlaps.into_iter().filter(|(applies, ..)| *applies).map(|(_, writers, remedy)| self.warning(&writers, *mode, remedy)).collect()
+        let mut lines: Vec<_> = overlaps
+            .into_iter()
+            .filter(|(applies, ..)| *applies)
+            .map(|(_, writers, remedy)| self.warning(&writers, *mode, remedy))
+            .collect();
+        if let Some(line) = lines.first_mut().filter(|_| volume.is_named && count > 1 && is_common && nodes.len() > 1) {
+            line.push_str(". Without that, instances on different nodes get separate copies, and do not see each other's files");
+        }
+        lines
     }
 
     fn with_group(&self, job: &Job, other: &Written<'_>) -> Option<String> {
@@ -133,7 +141,11 @@ impl Written<'_> {
                 "group {group:?}: {writers} cannot share single-writer {volume}, so the later one will not start on that node; {remedy}"
             );
         }
-        let declare = if volume.is_named { "" } else { ", or set access_mode = \"single-node-multi-writer\" if that is safe" };
+        let declare = if volume.is_named {
+            ", or for files such as uploads set access_mode = \"single-node-multi-writer\" in the mount's volume_options"
+        } else {
+            ", or set access_mode = \"single-node-multi-writer\" if that is safe"
+        };
         format!("group {group:?}: {writers} may write {volume} at the same time, which corrupts a database; {remedy}{declare}")
     }
 }

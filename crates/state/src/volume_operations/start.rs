@@ -131,7 +131,7 @@ impl State {
             return Err(DataRefusal::Forbidden(format!("{target} belongs to another namespace: choose another name or node")));
         }
         require(is_same_volume(&known.volume, target), || format!("{target} exists already: choose another name or node"))?;
-        match (&known.hold, known.users.first()) {
+        match (&known.hold, known.users.iter().find(|user| !self.is_surplus(user))) {
             (Some(hold), _) if hold.reason == HoldReason::Moved => Err(DataRefusal::Invalid(hold.to_string())),
             (None, Some(user)) => {
                 Err(DataRefusal::Invalid(format!("{target} is used by {}: choose another name or node", user.alloc_name)))

@@ -344,7 +344,11 @@ async fn check(ctx: &Ctx, state: &State, request: &VolumeRestoreRequest, operati
         if operation.takes_over && presence(state, &operation.volume.node_id) == Presence::Ready {
             check_target(state, &operation.volume, target, &together).map_err(Failure::bad)?;
         }
-        let overwrites = request.in_place && operation.is_in_place();
+        let is_abandoned = operation.takes_over && state.known_volume(&target.key()).is_some_and(|known| !known.users.is_empty());
+        let overwrites = request.in_place && (operation.is_in_place() || (is_abandoned && !request.target_name.is_empty()));
+        if overwrites {
+            ctx.check_capability(&target.namespace, Capability::HostVolumeDelete)?;
+        }
         let has_remains = select::is_incomplete(state, target) && !is_in_use(state, target);
         let is_written = state.running_users(&target.key()).next().is_some();
         if !overwrites && !has_remains && (is_written || !select::is_empty(ctx, state, target).await?) {
@@ -355,7 +359,13 @@ async fn check(ctx: &Ctx, state: &State, request: &VolumeRestoreRequest, operati
                     "{target} is not empty, and still has its data: to use that, run `floe node revoke {old}`"
                 )));
             }
-            let advice = if operation.takes_over { "empty it" } else { "restore in place to replace its content" };
+            let advice = if is_abandoned {
+                "save the files that a lower count has left there, and name it with -to"
+            } else if operation.takes_over {
+                "empty it"
+            } else {
+                "restore in place to replace its content"
+            };
             return Err(Failure::bad(format!("{target} is in use or not empty: {advice}, or choose another name or node")));
         }
     }

@@ -213,7 +213,7 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) fn is_in_use(state: &State, volume: &VolumeRef) -> bool {
-    state.known_volume(&volume.key()).is_some_and(|known| !known.users.is_empty())
+    state.known_volume(&volume.key()).is_some_and(|known| known.users.iter().any(|user| !state.is_surplus(user)))
 }
 
 async fn delete_data(agent: &Agent, state: &State, volume: &VolumeRef) -> Result<(), Failure> {
