@@ -85,6 +85,16 @@ pub fn waiting_version(state: &State, key: &JobKey) -> Option<Job> {
     })
 }
 
+/// Warns if the first step of an update, which replaces `replaced` instances of a site, leaves none.
+pub fn interruption(state: &State, job: &Job, group: &str, replaced: u64) -> Option<String> {
+    let new = job.group(group)?;
+    let old = state.job(&job.key())?.group(group)?;
+    let host = floe_model::service::requirements::group_services(old).flat_map(|service| &service.hostnames).next()?;
+    let reason = new.singleton_reason().or(old.singleton_reason()).unwrap_or("a fixed port");
+    (replaced >= u64::from(new.count().min(old.count()).max(1)) && !new.may_overlap_with(old, false))
+        .then(|| format!("job {:?}: {host} is down until the new version is up: the old one stops first, because of {reason}", job.id))
+}
+
 /// A volume whose backup the release needs now.
 pub fn due_backup<'r>(state: &State, release: &'r Release) -> Option<&'r VolumeRef> {
     let mut missing = release.backups.iter().filter(|backup| backup.snapshot_id.is_empty()).map(|backup| &backup.volume);

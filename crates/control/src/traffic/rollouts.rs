@@ -2,7 +2,7 @@
 
 use super::{Target, Traffic};
 use floe_model::{
-    Deployment, DeploymentId, Job, Nanos, TaskGroup, Timestamp,
+    Deployment, DeploymentId, Job, JobId, Nanos, TaskGroup, Timestamp,
     deployment::{AWAITS_REQUESTS, DeploymentStatus},
     service::{Service, requirements::group_services, routes::services},
     traffic::RequestCounts,
@@ -36,12 +36,21 @@ fn is_worse(new: &RequestCounts, old: &RequestCounts, limit: i64) -> bool {
 impl Traffic {
     /// A group's requests since a time, to the selected versions of its job.
     fn of_group(&self, job: &Job, group: &TaskGroup, since: Nanos, is_selected: impl Fn(u64) -> bool) -> RequestCounts {
+        self.of_sites(job, group, since, |target| target.is_some_and(|(id, version)| *id == job.id && is_selected(*version)))
+    }
+
+    /// The requests that found no instance, because the update had stopped the old one first.
+    fn interrupted(&self, job: &Job, since: Nanos) -> u64 {
+        job.task_groups.iter().map(|group| self.of_sites(job, group, since, |target| target.is_none()).failed()).sum()
+    }
+
+    fn of_sites(&self, job: &Job, group: &TaskGroup, since: Nanos, is_selected: impl Fn(Option<&(JobId, u64)>) -> bool) -> RequestCounts {
         let mut sum = RequestCounts::default();
         for (Target { site, version }, (window, _)) in self.targets.iter().filter(|(target, _)| target.site.namespace == job.namespace) {
             // A renamed service is recognized by its host name.
             let is_gone = || services(job).all(|service| service.name != site.service);
             let serves = |service: &Service| service.name == site.service || (service.hostnames.contains(&site.hostname) && is_gone());
-            if version.as_ref().is_some_and(|(id, version)| *id == job.id && is_selected(*version)) && group_services(group).any(serves) {
+            if is_selected(version.as_ref()) && group_services(group).any(serves) {
                 window.since(since).for_each(|requests| sum.add(requests));
             }
         }
@@ -105,7 +114,7 @@ impl Judge {
                 _ if !is_waiting || now < watch.saturating_add(WATCH_TIME) => continue,
                 (Ok((_, true)), _) | (_, Some(_)) if now < since.saturating_add(MAX_WAIT) => continue,
                 (_, Some(reason)) => DeploymentAction::FailRequests(reason),
-                (Ok((new, _)), None) => DeploymentAction::PassRequests(remark(&new, silent)),
+                (Ok((new, _)), None) => DeploymentAction::PassRequests(remark(&new, traffic.interrupted(job, start), silent)),
             };
             commands.push(command(action));
         }
@@ -113,10 +122,11 @@ impl Judge {
     }
 }
 
-fn remark(new: &RequestCounts, silent: &[String]) -> String {
+fn remark(new: &RequestCounts, interrupted: u64, silent: &[String]) -> String {
     let counted = match new.conclusive() {
         count @ ..MIN_REQUESTS => format!("too few requests to check max_error_rate: {} of {count} failed", new.failed()),
         count => format!("{} of {count} requests failed", new.failed()),
     };
+    let counted = if interrupted == 0 { counted } else { format!("{interrupted} requests failed while no instance ran; then {counted}") };
     if silent.is_empty() { counted } else { format!("{counted}; no report from ingress on {}", silent.join(", ")) }
 }

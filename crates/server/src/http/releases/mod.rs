@@ -297,7 +297,11 @@ async fn preview(ctx: &Ctx, mut state: State, release: &Release, warnings: Vec<S
         } else if let Some(spec) = &job.spec {
             let mark = JobRelease { awaited: release.jobs.iter().map(|other| other.id.clone()).collect(), ..JobRelease::default() };
             let plan = plan_admitted(ctx, state.clone(), Job { release: Some(mark), ..spec.clone() }, true).await;
-            response.plans.insert(job.id.to_string(), plan.map_err(|failure| in_job(spec, &failure))?);
+            let plan = plan.map_err(|failure| in_job(spec, &failure))?;
+            for (group, updates) in plan.annotations.iter().flat_map(|all| &all.desired_tg_updates) {
+                response.warnings.extend(releases::interruption(&state, spec, group, updates.destructive_update));
+            }
+            response.plans.insert(job.id.to_string(), plan);
             rehearse(ctx, &mut state, registration(spec))?;
         }
     }
