@@ -17,6 +17,8 @@ use std::collections::BTreeSet;
 
 /// The metadata key that marks a namespace as a stage.
 pub const STAGE_KEY: &str = "floe.stage";
+/// The metadata key of a stage whose backups expire after its removal.
+pub const TEMPORARY_BACKUPS_KEY: &str = "floe.temporary_backups";
 /// Maximum length of a stage's name.
 pub const MAX_STAGE_BYTES: usize = 40;
 

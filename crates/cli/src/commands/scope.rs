@@ -7,7 +7,10 @@ use crate::{
 };
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, apps::NEEDS_CONSENT, releases::ReleaseRequest, route::endpoint};
-use floe_model::{stage::STAGE_KEY, tenancy::NamespaceSpec};
+use floe_model::{
+    stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
+    tenancy::NamespaceSpec,
+};
 use std::path::Path;
 
 pub(super) type Query = Vec<(&'static str, String)>;
@@ -72,7 +75,7 @@ pub(super) async fn create(global: &Global, client: &ApiClient, query: &Query) -
     if let Some(app) = &global.named_app {
         create_app(client, app, query).await?;
     } else if let Some(name) = new_stage {
-        let meta = [(STAGE_KEY.to_owned(), "true".to_owned())].into();
+        let meta = [STAGE_KEY, TEMPORARY_BACKUPS_KEY].map(|key| (key.to_owned(), "true".to_owned())).into();
         let namespace = NamespaceSpec { name: name.as_str().into(), meta, ..NamespaceSpec::default() };
         client
             .call(endpoint::PutNamespace, &[], &namespace)

@@ -7,7 +7,10 @@ use crate::{
 };
 use anyhow::{Context, ensure};
 use floe_api::{ApiClient, route::endpoint};
-use floe_model::{app::namespace_of, stage::STAGE_KEY};
+use floe_model::{
+    app::namespace_of,
+    stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
+};
 
 pub(super) async fn command(global: &Global, command: &StageCommand) -> anyhow::Result<View> {
     let (StageCommand::Create { name } | StageCommand::Remove { name, .. }) = command else { return list(global).await };
@@ -33,14 +36,14 @@ async fn remove(global: &Global, client: &ApiClient, name: &str, is_confirmed: b
     output::line(format!("Removing stage {name:?} in {}", release::target(global, client)?));
     contents.view().print();
     ensure!(is_confirmed || confirm(&format!("Delete stage {name:?}?"))?, "cancelled");
+    let namespace = client.call(endpoint::ReadNamespace(client.namespace().unwrap_or(name).to_owned()), &[], &()).await?.value;
     if let Some(app) = &global.named_app {
         contents.delete_with_app(client, app).await?;
     } else {
         // Writing the namespace needs the same permission as the last step, so a token without it removes nothing.
-        let namespace = client.call(endpoint::ReadNamespace(name.to_owned()), &[], &()).await?.value;
         client.call(endpoint::PutNamespace, &[], &namespace).await.context("nothing was removed")?;
         contents.delete(client).await?;
         client.call(endpoint::DeleteNamespace(name.to_owned()), &[], &()).await.context("delete the emptied namespace")?;
     }
-    Ok(contents.remains(client).then(View::line(format!("Removed stage {name:?}"))))
+    Ok(contents.remains(client, namespace.meta.contains_key(TEMPORARY_BACKUPS_KEY)).then(View::line(format!("Removed stage {name:?}"))))
 }

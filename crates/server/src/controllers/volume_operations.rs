@@ -24,6 +24,7 @@ use floe_model::{
     HostVolume, Nanos,
     backup_policy::VOLUME_BACKUPS_SINCE,
     disconnect::group_of,
+    stage::TEMPORARY_BACKUPS_KEY,
     volume_operation::{DataOperation, OperationKind, OperationPhase},
 };
 use floe_state::{
@@ -230,6 +231,7 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
         set: op.set.clone(),
         release: migrations::release_of(&state, &op.volume.namespace, &op.job_id).unwrap_or_default(),
         migrations: migrations::of_backup(&state, &op.volume),
+        is_temporary: state.namespace(&op.volume.namespace).is_some_and(|own| own.meta.contains_key(TEMPORARY_BACKUPS_KEY)),
         ..StepBackup::default()
     };
     match step {

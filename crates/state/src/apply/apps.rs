@@ -6,7 +6,13 @@ use crate::{
     command::{Outcome, Refusal},
     tenancy::{TenancyChange, TenancyRefusal},
 };
-use floe_model::{Job, Namespace, app::APPS_SINCE, release::Release, stage::STAGE_KEY, tenancy::NamespaceSpec};
+use floe_model::{
+    Job, Namespace,
+    app::APPS_SINCE,
+    release::Release,
+    stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
+    tenancy::NamespaceSpec,
+};
 
 impl Writer<'_> {
     pub(super) fn change_app(&mut self, change: &AppChange) -> Result<Outcome, Refusal> {
@@ -39,7 +45,7 @@ impl Writer<'_> {
             let original = self.state.namespace(&app.name.as_str().into()).unwrap_or_default();
             let mut namespace = NamespaceSpec { name: app.namespace.clone(), ..NamespaceSpec::clone(&original) };
             if !app.stage.is_empty() {
-                namespace.meta.insert(STAGE_KEY.to_owned(), "true".to_owned());
+                namespace.meta.extend([STAGE_KEY, TEMPORARY_BACKUPS_KEY].map(|key| (key.to_owned(), "true".to_owned())));
             }
             self.tenancy(&TenancyChange::PutNamespace(namespace))?;
         }

@@ -83,11 +83,13 @@ impl Contents {
     }
 
     /// What a deletion keeps.
-    pub(in crate::commands) fn remains(&self, client: &ApiClient) -> View {
-        let has_backups = self.volumes.iter().chain(&self.shared).any(|found| !found.last_backup_time.is_never());
+    pub(in crate::commands) fn remains(&self, client: &ApiClient, do_backups_expire: bool) -> View {
+        let saved = self.volumes.iter().chain(&self.shared).filter(|found| !found.last_backup_time.is_never());
+        let saved = saved.map(|found| found.volume.name.as_str()).collect::<Vec<_>>().join(", ");
+        let term = if do_backups_expire { "until they are a week old" } else { "until you run restic forget" };
         let flag = client.namespace().map(|name| format!(" -namespace {name}")).unwrap_or_default();
         listing("Kept the volumes of nodes and of other jobs", names(&self.shared))
-            .then(View::line(format!("Kept the backups: see floe volume backups{flag}")).when(has_backups))
+            .then(View::line(format!("Kept the backups of {saved}, {term}: see floe volume backups{flag}")).when(!saved.is_empty()))
     }
 
     fn has_job(&self, id: &str) -> bool {

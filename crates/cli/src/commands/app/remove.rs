@@ -31,7 +31,9 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
         client.call(endpoint::DeleteApp(name.clone()), &[("dry_run", "true".to_owned())], &()).await.context("nothing was removed")?;
         stop(client, name).await?;
         contents.delete_with_app(client, name).await?;
-        return Ok(stages.then(contents.remains(client)).then(View::line(format!("Deleted app {name:?}"))));
+        return Ok(stages
+            .then(contents.remains(client, app.is_named && !app.stage.is_empty()))
+            .then(View::line(format!("Deleted app {name:?}"))));
     }
     listing("  jobs", contents.jobs.iter().map(JobId::as_str)).print();
     ensure!(args.yes || confirm(&format!("Stop app {name:?}? Its data stays."))?, "cancelled");

@@ -4,7 +4,7 @@
 use crate::core::{Server, backup::clusters_in};
 use floe_control::volumes::retention::{self, History, Saved};
 use floe_model::{
-    Timestamp,
+    Nanos, Timestamp,
     ids::short,
     volume_operation::{BackupRecord, VolumeRef},
 };
@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How many unreadable snapshots a message names.
 const MAX_NAMED: usize = 5;
+/// The age up to which the backups of a removed stage stay.
+const STAGE_GRACE: Nanos = Nanos::from_hours(7 * 24);
 
 /// The repository's volume backups, as one state of the cluster sees them.
 pub(crate) struct Catalog<'a> {
@@ -156,6 +158,10 @@ impl<'a> Catalog<'a> {
             let Some(labels) = backups.first().map(|backup| &backup.labels) else { continue };
             let in_state = |wanted: BackupState| backups.iter().copied().filter(move |backup| backup.state == wanted);
             ids.extend(in_state(BackupState::Preliminary).filter(|_| is_own).map(|backup| backup.id.as_str()));
+            if is_own && self.state.namespace(&labels.namespace.as_str().into()).is_none() {
+                let old = backups.iter().filter(|backup| backup.labels.is_temporary && now.since(backup.time) > STAGE_GRACE);
+                ids.extend(old.filter(|backup| backup.state != BackupState::Preliminary).map(|backup| backup.id.as_str()));
+            }
             let has_data = |volume: &VolumeRef| data.is_empty() || self.state.data_id(&volume.key()).is_none_or(|id| id == data);
             // On any node, because the history from before a move follows the volume.
             let named = || blocks.iter().filter(|(volume, _)| is_own && has_name_of(labels, volume) && has_data(volume));
