@@ -59,7 +59,7 @@ pub(crate) use snapshot::{SnapshotCommand, SnapshotSaveArgs};
 pub(crate) use var::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarLockArgs, VarPutArgs};
 pub(crate) use volume::{ClaimCommand, PluginCommand, VolumeCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs};
 pub(crate) use volume_data::{
-    VolumeBackupArgs, VolumeBackupsArgs, VolumeMoveArgs, VolumeOperationCommand, VolumeRepositoryCommand, VolumeRestoreArgs,
+    OneBackupArgs, VolumeBackupArgs, VolumeBackupsArgs, VolumeMoveArgs, VolumeOperationCommand, VolumeRepositoryCommand, VolumeRestoreArgs,
     VolumeSelectArgs, VolumeWaitArgs,
 };
 

@@ -52,6 +52,17 @@ function Data({ app }: { app: App }): VNode {
           { title: "Node", class: "wide", cell: (volume) => volume.Nodes.join(", ") },
           { title: "Releases", cell: (volume) => `${volume.FirstRelease} to ${volume.InUse ? "now" : volume.LastRelease}` },
           { title: "Last backup", cell: (volume) => <Ago time={volume.LastBackupTime} /> },
+          {
+            title: "Last drill",
+            cell: ({ Drill }) =>
+              Drill && (
+                <>
+                  <Ago time={Drill.LastSuccess} />
+                  {Drill.Duration > 0 && <div class="detail">{`took ${Math.ceil(Drill.Duration / 1e9)} s`}</div>}
+                  {Drill.Error && <div class="detail">the latest failed</div>}
+                </>
+              ),
+          },
         ]}
       />
     </Card>

@@ -1,6 +1,9 @@
 //! `floe volume ...`
 
-use super::{VolumeBackupArgs, VolumeBackupsArgs, VolumeMoveArgs, VolumeOperationCommand, VolumeRepositoryCommand, VolumeRestoreArgs};
+use super::{
+    OneBackupArgs, VolumeBackupArgs, VolumeBackupsArgs, VolumeMoveArgs, VolumeOperationCommand, VolumeRepositoryCommand, VolumeRestoreArgs,
+    VolumeWaitArgs,
+};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -43,6 +46,15 @@ pub(crate) enum VolumeCommand {
     Backups(VolumeBackupsArgs),
     /// Restore a backup in place, or to a new volume
     Restore(VolumeRestoreArgs),
+    /// Test a backup: restore it to scratch space, start its task there, and run its check
+    Drill {
+        #[command(flatten)]
+        backup: OneBackupArgs,
+        #[command(flatten)]
+        wait: VolumeWaitArgs,
+    },
+    /// Write a saved dump to standard output
+    Dump(OneBackupArgs),
     /// Move volumes, and the allocations that use them, to another node
     Move(VolumeMoveArgs),
     /// Use a volume as it is, although its data is missing; an old copy takes the place of the live one

@@ -69,11 +69,25 @@ pub(crate) struct VolumeRestoreArgs {
     /// Restore only the named volumes, without those that were saved with them
     #[arg(long)]
     pub(crate) only: bool,
+    /// Bring back the data that the last restore replaced
+    #[arg(long, conflicts_with_all = ["backup", "to", "to_node", "only"])]
+    pub(crate) undo: bool,
     /// Do not ask before replacing a volume
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) wait: VolumeWaitArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OneBackupArgs {
+    /// Volume name, ID or ID prefix
+    pub(crate) volume: String,
+    #[command(flatten)]
+    pub(crate) select: VolumeSelectArgs,
+    /// Backup ID or ID prefix; the default is the latest
+    #[arg(long, value_name = "ID")]
+    pub(crate) backup: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -77,7 +77,7 @@ fn backup_is_restored_to_a_new_volume_and_in_place() {
         world.floe(&["volume", "restore", "data"]).fails(1, &["nothing was restored", "replaces its content", "-yes"]);
         assert!(data.join("later").exists());
         let confirmed = on_terminal(world, "volume restore data", "y").ok();
-        assert_contains(&confirmed, &["Restore? [y/N]", "is now in host volume \"data\"", "previous content is deleted"]);
+        assert_contains(&confirmed, &["Restore? [y/N]", "is now in host volume \"data\"", "previous content is kept"]);
         wait_for_start(&agent, &job, 2);
         assert_eq!(["later", "stops", "dump"].map(|name| data.join(name).exists()), [false, false, true]);
     });

@@ -102,10 +102,12 @@ fn describe(app: &AppStatus) -> View {
     let jobs = table(["Job", "Health", "Instances"], &app.jobs, |job| {
         row![job.id, output::status(&job.health), if job.wanted == 0 { "-".to_owned() } else { format!("{}/{}", job.up, job.wanted) }]
     });
-    let volumes = table(["Volume", "Job", "Path", "Node", "Releases", "Last Backup"], &app.volumes, |volume| {
+    let volumes = table(["Volume", "Job", "Path", "Node", "Releases", "Last Backup", "Last Drill"], &app.volumes, |volume| {
         let end = if volume.is_in_use { "now".to_owned() } else { volume.last_release.to_string() };
         let releases = format!("{} to {end}", volume.first_release);
-        row![volume.name, volume.job_id, or_dash(&volume.path), or_dash(&volume.nodes.join(",")), releases, backup(volume.last_backup_time)]
+        let drill = or_dash(&super::volume::last_drill(volume.drill.as_ref()));
+        let nodes = or_dash(&volume.nodes.join(","));
+        row![volume.name, volume.job_id, or_dash(&volume.path), nodes, releases, backup(volume.last_backup_time), drill]
     });
     keys.without_empty_values().then(jobs.titled_if_any("Jobs")).then(volumes.titled_if_any("Data"))
 }

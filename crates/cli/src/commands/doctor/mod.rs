@@ -83,7 +83,10 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
     let mut checks = Vec::from(outcomes.map(Check::new));
     let open = super::problems::all(client).await.map_err(cluster::explain);
     checks.push(Check::new(("problems", borrow_result(&open).map(|open| problems::findings(open, &checks)))));
-    let advice: Vec<_> = open.iter().flatten().filter_map(problems::advice).chain(setup::missing(&cluster)).collect();
+    let mut advice: Vec<_> = open.iter().flatten().filter_map(problems::advice).chain(setup::missing(&cluster)).collect();
+    if cluster.nodes.is_ok() {
+        advice.extend(setup::unsaved_databases(client).await);
+    }
     if args.json {
         output::json(&serde_json::json!({ "Checks": checks, "Advice": advice }))?;
     } else {

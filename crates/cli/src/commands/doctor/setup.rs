@@ -1,7 +1,12 @@
 //! Advice on the optional parts of a cluster that are not set up.
 
 use super::{Advice, cluster::Cluster, finding};
-use floe_api::problems::{HAS_BACKUP_REPOSITORY_TAG, RECEIVERS_TAG};
+use floe_api::{
+    ApiClient,
+    problems::{HAS_BACKUP_REPOSITORY_TAG, RECEIVERS_TAG},
+    route::endpoint,
+    types::VolumeOverview,
+};
 use floe_model::service::ingress::INGRESS_PORT;
 
 /// Gives no advice on what it cannot read, such as the settings of older servers.
@@ -21,6 +26,16 @@ pub(super) fn missing(cluster: &Cluster) -> impl Iterator<Item = Advice> {
         advice("notifications", "problems are sent to no receiver", line, "notifications")
     });
     [ingress, backups, notifications].into_iter().flatten()
+}
+
+/// Likewise gives none if the volumes cannot be read.
+pub(super) async fn unsaved_databases(client: &ApiClient) -> Vec<Advice> {
+    let volumes = client.in_namespace("*").call(endpoint::VolumeOverviews, &[], &()).await.into_iter().flat_map(|all| all.value);
+    let advise = |found: VolumeOverview| {
+        let problem = format!("the database in volume {:?} of namespace {} is not backed up", found.volume.name, found.namespace);
+        Advice { name: "backups", finding: finding(problem, "give its group a backup block, or its Compose service x-floe.backup") }
+    };
+    volumes.filter(|found| found.is_unsaved_database).map(advise).collect()
 }
 
 fn advice(name: &'static str, consequence: &str, inventory_line: &str, block: &str) -> Advice {

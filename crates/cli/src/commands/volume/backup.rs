@@ -80,7 +80,8 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
     let mut request = VolumeRestoreRequest {
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
-        only: args.only || compat::keeps(compat::Release::V0_1),
+        only: args.only || (compat::keeps(compat::Release::V0_1) && !args.undo),
+        undo: args.undo,
         snapshot_id: args.backup.clone().unwrap_or_default(),
         in_place: true,
         target_name: args.to.clone().unwrap_or_default(),
@@ -88,7 +89,7 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         dry_run: true,
         ..VolumeRestoreRequest::default()
     };
-    let offers_set = !args.yes && !request.only && args.to.is_none() && std::io::stdin().is_terminal();
+    let offers_set = !args.yes && !args.undo && !request.only && args.to.is_none() && std::io::stdin().is_terminal();
     if offers_set {
         name_whole_set(client, &mut request).await?;
     }
@@ -146,6 +147,7 @@ fn replacement(planned: &VolumeOperationDetails) -> Option<String> {
     let (source, target) = operation::replaced(planned).zip(planned.target.as_ref())?;
     let backup = format!("backup {} of {}", output::id(&planned.snapshot_id, false), time_and_age(planned.snapshot_time));
     let effect = match operation::is_in_place(planned) {
+        true if planned.snapshot_id.is_empty() => "replaces its content with what it had before the last restore".to_owned(),
         true => format!("replaces its content with {backup}. What was written since then is lost"),
         false => format!("starts them on node {} with {backup}. The present content stays behind as a stale copy", node_name(target)),
     };

@@ -2,6 +2,7 @@
 
 mod backup;
 mod csi;
+mod database;
 mod operation;
 mod overview;
 mod relocate;
@@ -11,7 +12,7 @@ mod text;
 pub(super) use csi::plugin_command;
 pub(super) use operation::{EXIT_INTERRUPTED, patiently, started};
 pub(super) use relocate::Moves;
-pub(super) use text::namespace_flag;
+pub(super) use text::{last_drill, namespace_flag};
 
 use super::{
     connect::namespace_column,
@@ -58,6 +59,8 @@ pub(super) async fn command(client: &ApiClient, command: &VolumeCommand) -> anyh
         VolumeCommand::Backup(args) => Ok(View::default().exit(backup::backup(client, args).await?)),
         VolumeCommand::Backups(args) => backup::list(client, args).await,
         VolumeCommand::Restore(args) => Ok(View::default().exit(backup::restore(client, args).await?)),
+        VolumeCommand::Drill { backup, wait } => database::drill(client, backup, *wait).await,
+        VolumeCommand::Dump(args) => database::dump(client, args).await,
         VolumeCommand::Move(args) => Ok(View::default().exit(relocate::command(client, args).await?)),
         VolumeCommand::Accept { volume, select, yes } => backup::accept(client, volume, select, *yes).await,
         VolumeCommand::Operation { command } => operation::command(client, command).await,

@@ -188,10 +188,17 @@ fn place(volume: Option<&VolumeLocation>) -> String {
     volume.map_or_else(|| "-".to_owned(), describe)
 }
 
+fn restored(operation: &Operation) -> String {
+    match operation.snapshot_id.as_str() {
+        "" => "the state before the last restore".to_owned(),
+        id => format!("backup {}", output::id(id, false)),
+    }
+}
+
 fn subject(operation: &Operation) -> String {
     let (source, target) = (operation.source.as_ref(), operation.target.as_ref());
     if is_kind(operation, OperationKind::Restore) {
-        format!("backup {} to {}", output::id(&operation.snapshot_id, false), place(target))
+        format!("{} to {}", restored(operation), place(target))
     } else if let Some(target) = target {
         format!("{} to node {}", place(source), node_name(target))
     } else {
@@ -202,7 +209,7 @@ fn subject(operation: &Operation) -> String {
 /// The consistency, and what it means for the data.
 fn consistency(name: &str) -> String {
     let meaning = match name.split(',').next().unwrap_or_default() {
-        "live" => " (no task was stopped)",
+        "live" | "dump" => " (no task was stopped)",
         "stop" => " (the volume's users were stopped for the final pass)",
         "snapshot" => " (read from a file system snapshot)",
         _ => "",
@@ -249,7 +256,7 @@ fn unchanged(operation: &Operation) -> String {
         _ if !operation.outage.is_empty() => {
             format!("The job is down. `floe job status{REGION} -namespace {} {}` shows why.", operation.namespace, operation.job_id)
         }
-        Some(source) if is_kind(operation, OperationKind::Backup) => {
+        Some(source) if operation.target.is_none() => {
             format!("The {} and its earlier backups are unchanged.", describe(source))
         }
         Some(source) if is_in_place(operation) && !operation.warning.is_empty() => {
@@ -264,7 +271,11 @@ fn unchanged(operation: &Operation) -> String {
 async fn result(client: &ApiClient, operation: &Operation) -> String {
     let (source, target) = (place(operation.source.as_ref()), place(operation.target.as_ref()));
     let (backup, size) = (output::id(&operation.snapshot_id, false), output::bytes(operation.size_bytes));
-    let used = match is_kind(operation, OperationKind::Move) {
+    if is_kind(operation, OperationKind::Drill) {
+        let seconds = operation.end_time.since(operation.start_time).to_std().as_secs_f64();
+        return format!("Backup {backup} of {source} was restored and passed its check, in {seconds:.1} s.");
+    }
+    let used = match operation.snapshot_id.is_empty() {
         true => "stop".to_owned(),
         false => recorded_consistency(client, operation).await.unwrap_or_else(|| operation.consistency.clone()),
     };
@@ -279,9 +290,14 @@ async fn result(client: &ApiClient, operation: &Operation) -> String {
         let added = output::bytes(operation.transferred_bytes);
         return format!("Backup {backup} of {source} is in the repository ({size}, {added} added).\nConsistency: {used}{pause}");
     }
-    let data = if is_kind(operation, OperationKind::Move) { "The data".to_owned() } else { format!("The data of backup {backup}") };
+    let data = if is_kind(operation, OperationKind::Move) { "The data".to_owned() } else { format!("The data of {}", restored(operation)) };
     let rest = match replaced(operation) {
         None => "No other volume was changed, and jobs can now mount this one.".to_owned(),
+        Some(old) if operation.is_undoable => format!(
+            "Its previous content is kept for a day, while the disk has space. To bring it back:\n  floe volume restore{REGION} -undo {}{}",
+            namespace_flag(client, &operation.namespace),
+            selection(old)
+        ),
         Some(_) if is_in_place(operation) => "Its previous content is deleted, and its allocations start again.".to_owned(),
         Some(old) if is_left_behind(client, operation, old).await => format!(
             "Its allocations start there. The old copy stays on node {}, where no new allocation can mount it. When you no longer need it, run:\n  \

@@ -1,6 +1,6 @@
 //! Static, dynamic and named volumes together: selecting one, and showing their size, backups and holds.
 
-use super::text::{ago, node_name, selection, time_and_age};
+use super::text::{ago, last_drill, node_name, selection, time_and_age};
 use crate::{
     commands::connect::namespace_column,
     output::{self, REGION, View, or_dash, pairs, row, table},
@@ -154,6 +154,8 @@ pub(super) fn data(found: &VolumeOverview, verbose: bool) -> View {
         ("Backup", output::id(&found.last_backup_id, verbose)),
         ("Consistency", found.last_consistency),
         ("Backup Error", found.last_error),
+        ("Last Drill", last_drill(found.drill.as_ref())),
+        ("Drill Error", found.drill.clone().unwrap_or_default().error),
         ("Hold", found.hold),
         ("Operation", output::id(&found.operation_id, verbose)),
     ];

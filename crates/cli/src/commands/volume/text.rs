@@ -2,7 +2,7 @@
 
 use crate::output::{self, quote};
 use floe_api::{ApiClient, types::VolumeLocation};
-use floe_model::{Namespace, Timestamp, volume_operation::VolumeKind};
+use floe_model::{Namespace, Timestamp, volume_operation::DrillStatus, volume_operation::VolumeKind};
 
 pub(super) fn node_name(volume: &VolumeLocation) -> String {
     if volume.node_name.is_empty() { output::id(&volume.node_id, false) } else { volume.node_name.clone() }
@@ -39,4 +39,12 @@ pub(super) fn ago(time: Timestamp) -> String {
 /// A time and its age.
 pub(super) fn time_and_age(time: Timestamp) -> String {
     if time.is_never() { "never".to_owned() } else { format!("{} ({})", output::timestamp(time.0), ago(time)) }
+}
+
+/// When a drill last worked, how long it took, and whether one has failed since.
+pub(in crate::commands) fn last_drill(drill: Option<&DrillStatus>) -> String {
+    let worked = drill.filter(|drill| !drill.last_success.is_never());
+    let worked = worked.map(|drill| format!("worked {} in {:.0} s", ago(drill.last_success), drill.duration.to_std().as_secs_f64().ceil()));
+    let failed = drill.filter(|drill| !drill.error.is_empty()).map(|_| output::status("failed"));
+    worked.into_iter().chain(failed).collect::<Vec<_>>().join(", then ")
 }
