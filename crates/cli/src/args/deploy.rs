@@ -36,6 +36,9 @@ pub(crate) struct DeployArgs {
     /// Fill the new volumes of a stage or a named app from the latest backups of this namespace, such as default
     #[arg(long, value_name = "NAMESPACE")]
     pub(crate) from: Option<String>,
+    /// Upgrade a database: stop the app's other jobs, and load a new dump of this volume into the one that the file has in its place
+    #[arg(long, value_name = "VOLUME", conflicts_with_all = ["from", "jobs", "preserve_counts"])]
+    pub(crate) upgrade: Option<String>,
     /// Nix system to build for, such as aarch64-linux [default: that of most nodes]
     #[arg(long, value_name = "SYSTEM")]
     pub(crate) system: Option<String>,

@@ -304,6 +304,13 @@ pub(super) async fn inspect(client: &ApiClient, args: &JobInspectArgs) -> anyhow
     if output::template::is_set() { View::json(&job) } else { View::json(&serde_json::json!({ "Job": job })) }
 }
 
+/// Registers a job that was read from the cluster.
+pub(super) async fn replace_job(client: &ApiClient, job: floe_model::Job) -> anyhow::Result<()> {
+    let request = floe_api::types::JobRegisterRequest { job: Some(job), ..Default::default() };
+    client.register_job(&request).await?;
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

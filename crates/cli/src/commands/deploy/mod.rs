@@ -1,6 +1,7 @@
 //! `floe deploy`: builds jobs with Nix or from a Compose project, uploads what they need, and releases them.
 
 mod release;
+mod upgrade;
 mod volumes;
 
 use super::{
@@ -56,7 +57,6 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
             let client = job::job_client(&client, &first.job);
             let request = release::request(&sources, left_out.clone(), &file.file, args);
             scope::prepare(global, &client, &request, &query, args.dry_run).await?;
-            provide_volumes(global, &client, &mut sources, args).await?;
         }
         for source in &mut sources {
             let client = job::job_client(&client, &source.job);
@@ -69,7 +69,11 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         }
         // The rollout needs no connection to the build host.
         drop(store);
-        let reason = match release::run(&client, &sources, release::request(&sources, left_out, &file.file, args), &query, args).await? {
+        let request = |sources: &[_]| release::request(sources, left_out.clone(), &file.file, args);
+        if let Some(client) = sources.first().map(|first| job::job_client(&client, &first.job)) {
+            provide_volumes(global, &client, &request(&sources), &mut sources, &query, args).await?;
+        }
+        let reason = match release::run(&client, &sources, request(&sources), &query, args).await? {
             release::Attempt::Ended(code) => return Ok(code),
             release::Attempt::Impossible(reason) => reason,
         };
@@ -119,15 +123,32 @@ fn select_app(global: &Global, app: Option<&str>, args: &DeployArgs) -> anyhow::
 fn query(global: &Global, file: &std::path::Path, args: &DeployArgs) -> scope::Query {
     let mut query = scope::deploy_query(global, file, &args.consent);
     query.extend(args.from.as_ref().map(|from| ("leave", format!("{from}/*"))));
+    query.extend(args.upgrade.clone().map(|volume| ("leave", volume)));
     query
 }
 
-async fn provide_volumes(global: &Global, client: &ApiClient, sources: &mut [source::Source], args: &DeployArgs) -> anyhow::Result<()> {
+async fn provide_volumes(
+    global: &Global,
+    client: &ApiClient,
+    request: &ReleaseRequest,
+    sources: &mut [source::Source],
+    query: &scope::Query,
+    args: &DeployArgs,
+) -> anyhow::Result<()> {
+    if let Some(volume) = &args.upgrade {
+        upgrade::run(client, request, query, volume, args.dry_run).await?;
+    }
+    if args.dry_run {
+        return Ok(());
+    }
     let namespace = client.namespace().unwrap_or_default();
+    let mut app = request.app.clone();
+    if app.is_empty() && args.from.is_some() {
+        app = client.call(endpoint::PlanRelease, query, request).await?.value.release.app;
+    }
     match (&global.stage, args.from.as_deref()) {
-        _ if args.dry_run => Ok(()),
-        (Some(_), from) => volumes::provide(client, namespace, sources, from, global.named_app.is_some()).await,
-        (None, Some(from)) => volumes::bring_along(client, namespace, sources, from).await,
+        (Some(_), from) => volumes::provide(client, namespace, sources, from, &app, global.named_app.is_some()).await,
+        (None, Some(from)) => volumes::bring_along(client, namespace, sources, from, &app).await,
         (None, None) => Ok(()),
     }
 }
@@ -158,7 +179,7 @@ async fn release_project(global: &Global, client: &ApiClient, project: &compose:
     if !args.dry_run {
         uploads.send(client).await?;
     }
-    provide_volumes(global, client, &mut sources, args).await?;
+    provide_volumes(global, client, &request(&sources), &mut sources, &query, args).await?;
     match release::run(client, &sources, request(&sources), &query, args).await? {
         release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
         release::Attempt::Ended(code) if code != ExitCode::SUCCESS || args.dry_run || args.detach => Ok(code),

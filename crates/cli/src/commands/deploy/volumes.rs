@@ -23,7 +23,7 @@ use floe_model::{
 use std::process::ExitCode;
 
 /// The namespace's own volumes. A static one belongs to its node.
-async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
+pub(super) async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
     let all = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
     Ok(all.into_iter().filter(|found| found.volume.kind != VolumeKind::Static.as_str()).collect())
 }
@@ -32,7 +32,7 @@ fn is_of_kind(wanted: &DataVolume, kind: &str) -> bool {
     wanted.is_named == (kind == VolumeKind::Named.as_str())
 }
 
-fn find<'v>(all: &'v [VolumeOverview], wanted: &DataVolume) -> Option<&'v VolumeOverview> {
+pub(super) fn find<'v>(all: &'v [VolumeOverview], wanted: &DataVolume) -> Option<&'v VolumeOverview> {
     all.iter().find(|found| found.volume.name == wanted.name && is_of_kind(wanted, &found.volume.kind) && !found.moved)
 }
 
@@ -46,6 +46,7 @@ pub(super) async fn provide(
     stage: &str,
     sources: &mut [Source],
     from: Option<&str>,
+    app: &str,
     is_named_app: bool,
 ) -> anyhow::Result<()> {
     let wanted = written_volumes(sources.iter().map(|source| &source.job));
@@ -54,7 +55,7 @@ pub(super) async fn provide(
         return Ok(());
     }
     if let Some(from) = from {
-        restore_missing(client, stage, &wanted, from, sources).await?;
+        restore_missing(client, stage, &wanted, from, sources, app).await?;
     }
     let existing = list(client).await?;
     let mut nodes: Vec<_> = wanted.iter().filter_map(|volume| Some((volume, find(&existing, volume)?.volume.node_id.clone()))).collect();
@@ -80,7 +81,7 @@ pub(super) async fn provide(
 }
 
 /// Copies the named volumes of an app that comes from another namespace, through a new backup. A host volume stays where it is.
-pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[Source], from: &str) -> anyhow::Result<()> {
+pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[Source], from: &str, app: &str) -> anyhow::Result<()> {
     let mut wanted = written_volumes(sources.iter().map(|source| &source.job));
     wanted.retain(|volume| volume.is_named);
     ensure!(!wanted.is_empty(), "-from: the jobs write no named volume");
@@ -112,10 +113,17 @@ pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[
         let code = volume::started(&old, &[operation], VolumeWaitArgs { detach: false, json: false }).await?;
         ensure!(code == ExitCode::SUCCESS, "the {wanted} is not backed up, so nothing was deployed");
     }
-    restore_missing(client, namespace, &wanted, from, sources).await
+    restore_missing(client, namespace, &wanted, from, sources, app).await
 }
 
-async fn restore_missing(client: &ApiClient, stage: &str, wanted: &[DataVolume], from: &str, sources: &[Source]) -> anyhow::Result<()> {
+async fn restore_missing(
+    client: &ApiClient,
+    stage: &str,
+    wanted: &[DataVolume],
+    from: &str,
+    sources: &[Source],
+    app: &str,
+) -> anyhow::Result<()> {
     let existing = list(client).await?;
     let (kept, missing): (Vec<_>, Vec<_>) = wanted.iter().partition(|volume| find(&existing, volume).is_some());
     kept.iter().for_each(|volume| {
@@ -138,12 +146,17 @@ async fn restore_missing(client: &ApiClient, stage: &str, wanted: &[DataVolume],
         };
         let kind = if volume.is_named { VolumeKind::Named.as_str() } else { "host" };
         let mut writers = sources.iter().map(|source| &source.job).filter(|job| written_volumes([*job]).contains(volume));
+        // Servers from before dumps refuse these fields.
+        let has_dump = backups.iter().any(|other| other.name == backup.name && !other.dump.is_empty());
+        let job = writers.clone().filter(|_| has_dump).min_by_key(|job| (!job.uses_database_features(), job.job_type.is_batch())).cloned();
         let request = VolumeRestoreRequest {
             volume: VolumeSelector { name: backup.name.clone(), kind: kind.to_owned(), node: String::new() },
             source_namespace: from.into(),
             target_name: volume.name.clone(),
             target_node: writers.find_map(pinned_node).unwrap_or_default().to_owned(),
             only: true,
+            app: job.as_ref().map(|_| app.to_owned()).unwrap_or_default(),
+            job,
             ..VolumeRestoreRequest::default()
         };
         let operation = client.call(endpoint::RestoreVolume, &[], &request).await.with_context(|| format!("restore {volume}"))?.value;
