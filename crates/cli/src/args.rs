@@ -447,6 +447,17 @@ pub(crate) enum NodeCommand {
     /// Read or change node metadata (${meta.KEY}) without restarting the agent
     #[command(subcommand)]
     Meta(NodeMetaCommand),
+    /// Give up a dead node: revoke it, restore its volumes on another, and move its jobs there
+    Replace {
+        /// The dead node's ID, ID prefix or name
+        node: String,
+        /// The node that takes its place
+        #[arg(long, value_name = "NODE")]
+        with: String,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     /// Revoke a client's certificate permanently and reschedule its allocations
     Revoke {
         /// Node ID, ID prefix or name; a node that is no longer listed needs its full ID

@@ -40,6 +40,7 @@ mod reasons;
 mod reconcile;
 mod region;
 mod release;
+mod replace_node;
 mod replicated;
 mod resolve;
 mod rollout;
@@ -123,6 +124,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             NodeCommand::Drain(args) => block_on(drain::drain(&client(global)?, &args)),
             NodeCommand::Eligibility(args) => block_on(drain::eligibility(&client(global)?, &args)),
             NodeCommand::Meta(command) => block_on(node_meta::run(&client(global)?, &command)),
+            NodeCommand::Replace { node, with, yes } => block_on(replace_node::command(&client(global)?, &node, &with, yes)),
             NodeCommand::Revoke { node } => block_on(node::revoke(&client(global)?, &node)),
         },
         Command::Service { command } => match command {
