@@ -57,6 +57,7 @@ mod cores;
 mod crash;
 mod csi;
 mod data_dirs;
+mod databases;
 mod debugging;
 mod deploy;
 mod dev;

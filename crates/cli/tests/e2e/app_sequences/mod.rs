@@ -21,8 +21,9 @@ fn generate(seed: u64, length: usize) -> String {
         draws += 1;
         usize::try_from(mix(seed, draws) % bound as u64).unwrap()
     };
-    let named: Vec<_> = SUBJECTS[..3].iter().copied().filter(|_| below(2) == 0).collect();
+    let mut named: Vec<_> = SUBJECTS[..3].iter().copied().filter(|_| below(2) == 0).collect();
     let has_backups = below(3) == 0;
+    named.extend((has_backups && seed.is_multiple_of(2)).then_some("dumps"));
     let usable = ACTIONS.iter().filter(|(name, _)| has_backups || !["backup", "restore"].contains(name));
     let choices: Vec<_> = usable.flat_map(|(name, weight)| vec![*name; *weight]).collect();
     let subjects = [&SUBJECTS[..3], &[SUBJECTS[3 + below(3)]]].concat();
@@ -38,7 +39,7 @@ fn run(sequence: &str) -> Vec<bool> {
         let is_named = named.contains(name);
         // The stages of unnamed apps share their names too.
         let stage = (name != subject).then(|| if is_named { "qa" } else { subject }.to_owned());
-        Project { stage, ..Project::new(name, is_named, name == "wiki") }
+        Project { stage, has_dumps: named.contains("dumps"), ..Project::new(name, is_named, name == "wiki") }
     };
     let mut effects = Vec::new();
     world(|world| {
@@ -103,6 +104,11 @@ fn a_renamed_directory_starts_no_empty_database() {
 #[test]
 fn a_restore_makes_the_missing_migration_due() {
     check(": shop.deploy shop.backup shop.deploy shop.restore shop.repeat shop.backup shop.restore shop.repeat");
+}
+
+#[test]
+fn a_dump_is_restored_after_its_job_is_renamed() {
+    check("dumps: shop.deploy shop.backup shop.rename-database shop.deploy shop.restore shop.repeat");
 }
 
 mod slow {

@@ -11,6 +11,8 @@ use crate::{
 use std::{fs, path::PathBuf, sync::Arc};
 
 const DATABASE: &str = "cd /data && touch rows schema hold; exec sleep 86400";
+const DUMP: &str = "tar -cC /data rows schema";
+const LOAD: &str = "until [ -e /data/hold ]; do sleep 0.1; done; tar -xC /data; cat";
 
 fn binary() -> String {
     std::env::var("FLOE_SEQUENCE_BINARY").unwrap_or_else(|_| FLOE.to_owned())
@@ -34,6 +36,7 @@ pub(crate) struct Project {
     pub(crate) stage: Option<String>,
     pub(crate) version: u32,
     pub(crate) is_broken: bool,
+    pub(crate) has_dumps: bool,
     pub(crate) job: String,
     pub(crate) site: String,
     pub(crate) volume: String,
@@ -69,6 +72,7 @@ impl Project {
             stage: None,
             version: 1,
             is_broken: false,
+            has_dumps: false,
             job: "db".to_owned(),
             site: name.to_owned(),
             volume: "data".to_owned(),
@@ -93,6 +97,8 @@ impl Project {
         let Self { name, job, site, volume, path, version, extra, .. } = self;
         let line = if self.is_named { format!("app = \"{name}\";") } else { String::new() };
         let migration = self.migration();
+        let block = format!(r#"{{ schedule = "manual"; dump = [ "sh" "-ec" "{DUMP}" ]; load = [ "sh" "-ec" "{LOAD}" ]; }}"#);
+        let backup = if self.has_dumps { format!("job.{job}.group.db.backup = {block};") } else { String::new() };
         format!(
             r#"let task = script: volumes: {{
   driver = "docker"; resources = {{ cpu = 10; memory = 32; }};
@@ -110,6 +116,7 @@ impl Project {
   job.{site}.group.web.network = {{ mode = "bridge"; port.http.to = 80; }};
   job.{site}.group.web.service = {{ name = "{site}"; provider = "nomad"; port = "http"; hostnames = [ "{name}.example.com" ]; }};
   job.{site}.group.web.task.t = task "exec sleep 1000{version}" [ ];
+  {backup}
   {extra}
 }}"#
         )
@@ -118,12 +125,14 @@ impl Project {
     fn compose(&self, image: &str, mark: &str) -> String {
         let Self { name, job, volume, path, version, extra, .. } = self;
         let line = if self.is_named { format!("x-floe: {{ app: {name} }}") } else { String::new() };
+        let backup = if self.has_dumps { format!("{{ schedule: manual, dump: '{DUMP}', load: '{LOAD}' }}") } else { "false".to_owned() };
         let base = format!("image: '{image}', init: true");
         let migration = self.migration();
         format!(
             "{line}
 services:
-  {job}: {{ {base}, restart: always, command: ['{DATABASE}'], environment: [MARK={mark}], volumes: ['{volume}:{path}'] }}
+  {job}: {{ {base}, restart: always, command: ['{DATABASE}'], environment: [MARK={mark}], volumes: ['{volume}:{path}'],
+    x-floe: {{ backup: {backup} }} }}
   migrate: {{ {base}, command: ['{migration}'], depends_on: [{job}], volumes: ['{volume}:/data'] }}
   web: {{ {base}, restart: always, command: [exec sleep 1000{version}], tmpfs: [/data],
     depends_on: {{ migrate: {{ condition: service_completed_successfully }} }}, {extra} }}

@@ -29,6 +29,7 @@ fn guide_takes_django_through_a_week() {
     let guide = fs::read_to_string(format!("{REPOSITORY}/docs/guide/app.md")).unwrap();
     assert_contains(&guide, &fs::read_to_string(format!("{example}/jobs.nix")).unwrap());
     prepare_example();
+    crate::databases::slow::prepare_images();
     assert!(Command::new(format!("{tools}/docker")).args(["prepare", &example]).status().unwrap().success());
     world(|world| {
         let node = world.agent("n1").backs_up_to(&Repository::new(world)).set(|c| {
@@ -39,7 +40,7 @@ fn guide_takes_django_through_a_week() {
         let laptop = Workstation::new(world, &tools);
         laptop.sh(&format!("rm -r ./*; cp -r {example}/. .")).ok();
         laptop.edit("jobs.nix", "shop.example.com", NAME);
-        laptop.edit("jobs.nix", "postgres:17", &format!("docker-archive:{IMAGES}/django-db.tar"));
+        laptop.edit("jobs.nix", "postgres:17", &format!("docker-archive:{IMAGES}/db-postgres17.tar"));
         laptop.edit("jobs.nix", "service = {", "update.min_healthy_time = \"1s\"; service = {");
         let commit =
             laptop.sh("git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm test; git rev-parse HEAD");
@@ -121,7 +122,7 @@ fn guide_takes_django_through_a_week() {
         wait_page(world, "Available: 0");
         laptop.sh(next("restore -yes")).ok();
         wait_page(world, "Available: 1");
-        for command in ["repository check", "restore -to", "snapshot save"] {
+        for command in ["restore -undo", "volume drill", "repository check", "snapshot save"] {
             laptop.sh(next(command)).ok();
         }
         assert_eq!(blocks.next(), None, "the guides have commands that this test does not run");
