@@ -40,7 +40,13 @@ in
         type = "tcp";
       };
     };
-    backup.consistency = "stop";
+    backup = {
+      database = "postgres";
+      schedule = "@hourly";
+      keep_hourly = 48;
+      keep_daily = 14;
+      keep_weekly = 8;
+    };
     task.postgres = {
       inherit secret;
       driver = "docker";
