@@ -2,7 +2,7 @@
 
 use floe_model::{
     Job, JobId, JobKey, JobType, Namespace, Timestamp,
-    app::{Mount, is_pin, mounts},
+    app::{Mount, is_pin, mounts, pinned_node},
     change::clear_server_fields,
     release::{Release, ReleaseJob, StepStatus},
     volume_operation::{DataOperation, VolumeKey, VolumeRef},
@@ -46,6 +46,14 @@ pub fn volumes(state: &State, app: &str, migration: &Job) -> BTreeSet<VolumeKey>
 fn lacks(state: &State, volume: &VolumeKey, migration: &Job, index: u64) -> bool {
     let restored = state.volume_status(volume).and_then(|status| status.restored.as_ref());
     restored.is_some_and(|data| data.index > index && !data.migrations.contains(&digest(migration)))
+}
+
+/// Whether moves or restores have brought all of a migration's data to the node that it names.
+pub(crate) fn has_moved_data(state: &State, app: &str, migration: &Job) -> bool {
+    let Some(node) = pinned_node(migration) else { return false };
+    let all = volumes(state, app, migration);
+    !all.is_empty()
+        && all.iter().all(|key| state.volume_status(key).is_some_and(|status| status.took_over && status.volume.node_name == node))
 }
 
 /// Whether a restore has undone a registered migration.

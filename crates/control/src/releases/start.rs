@@ -103,14 +103,16 @@ pub fn deploy(state: &State, request: &Deploy) -> Result<Release, String> {
             jobs.push(entry(job, ReleaseAction::Run, StepStatus::Waiting));
             continue;
         }
+        let has_followed_data = apps::migrations::has_moved_data(state, &request.app, job);
+        let is_same = |old: &Job| if has_followed_data { does_same_work(&anywhere(old), &anywhere(job)) } else { does_same_work(old, job) };
         // After a rollback the data may have been restored too, so the run of an undone release does not count.
         let is_undone = |stored: &Job| {
             let mut later = state.releases_of(&request.namespace, &request.app).filter(|r| r.create_index > stored.job_modify_index);
-            later.any(|release| release.restores != 0) && !released(&job.id).is_some_and(|old| does_same_work(old, job))
+            later.any(|release| release.restores != 0) && !released(&job.id).is_some_and(is_same)
         };
         let has_run = state
             .job(&job.key())
-            .is_some_and(|old| does_same_work(old, job) && state.has_completed(old) && !is_undone(old) && !is_due_again(state, old));
+            .is_some_and(|old| is_same(old) && state.has_completed(old) && !is_undone(old) && !is_due_again(state, old));
         if !request.forces_migration {
             check_result_is_known(state, request, job)?;
         }
@@ -129,6 +131,11 @@ pub(crate) fn without_limits(migration: &Job) -> Job {
         group.tasks.iter_mut().for_each(|task| task.restart_policy = None);
     }
     job
+}
+
+fn anywhere(job: &Job) -> Job {
+    let constraints = job.constraints.iter().filter(|constraint| !floe_model::app::is_pin(constraint)).cloned().collect();
+    Job { constraints, node_pool: Default::default(), ..job.clone() }
 }
 
 fn does_same_work(old: &Job, new: &Job) -> bool {

@@ -75,7 +75,9 @@ impl Target {
             nodes.push((is_usable(stub), client.node(stub.id.as_str()).await?));
         }
         let neighbours = neighbours(client, jobs, running).await?;
-        let previous: Vec<Job> = running.jobs.iter().filter(|job| !job.stop).cloned().collect();
+        let mut previous: Vec<Job> = running.jobs.iter().filter(|job| !job.stop).cloned().collect();
+        // A migration still names a node that was replaced since its run.
+        previous.sort_by_key(Job::runs_once);
         let (current, data) = (previous.iter().find_map(pinned_node), data(jobs, running));
         let of_data = data.iter().map(|volume| volume.node_name.as_str()).max_by_key(|name| Some(*name) == current);
         let mut name = named.or(of_data.or(current).or(neighbours.first().map(|(_, node)| node.as_str())).map(str::to_owned));
