@@ -10,7 +10,7 @@ use crate::{
     world::World,
 };
 use serde_json::{Value, json};
-use std::{fs, os::unix::fs::MetadataExt, path::Path};
+use std::{collections::BTreeSet, fs, os::unix::fs::MetadataExt, path::Path};
 
 /// Fills `data` with every kind of file. Two links lead to the directory `outside`.
 const FILL: &str = "mkdir outside; echo private >outside/file; cd data
@@ -27,9 +27,12 @@ fn describe(world: &World, directory: &Path) -> String {
     shell(world, &format!("cd {}; {list}; {content}", directory.display()))
 }
 
+/// Only what a restore has replaced may remain.
 fn assert_no_staging(world: &World, agent: &Agent) {
-    assert_eq!(shell(world, "find . -name '.floe-staging-*'"), "");
-    assert_eq!(fs::read_dir(agent.data().join("volume_operations")).unwrap().count(), 0);
+    let journals =
+        fs::read_dir(agent.data().join("volume_operations")).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let kept: BTreeSet<_> = journals.map(|name| format!(".floe-staging-{}", name.strip_suffix(".kept").unwrap())).collect();
+    assert_eq!(shell(world, "find . -name '.floe-staging-*' -printf '%f\\n'").lines().map(str::to_owned).collect::<BTreeSet<_>>(), kept);
 }
 
 fn set_backup(world: &World, agent: &Agent, key: &str, value: Value) {

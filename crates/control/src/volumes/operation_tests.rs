@@ -58,6 +58,7 @@ fn run(mut op: DataOperation, mut inject: impl FnMut(&mut DataOperation, &mut Fa
             Facts { users: running.map(str::to_owned).into_iter().collect(), command_alloc: running.map(Into::into), ..Facts::default() };
         let injected = inject(&mut op, &mut facts);
         let (line, results) = match run.step(&op, &facts, response.take(), Nanos::from_secs(second)) {
+            action @ (Action::StartScratch | Action::StopScratch | Action::Cancel) => panic!("{action:?} without a scratch task"),
             Action::Advance(advance) => {
                 lines.extend((advance.action != HoldAction::None).then(|| format!("[{:?}]", advance.action)));
                 apply(&mut op, *advance);
@@ -266,4 +267,17 @@ fn a_task_that_keeps_exiting_has_not_resumed() {
         None
     });
     assert_eq!((transcript.as_str(), op.outage.as_str()), ("open restore [Hold] swap [Commit] finish", "db is down"));
+}
+
+#[test]
+fn a_dump_fails_during_a_migration_and_a_drill_gives_way() {
+    let next = |op: &DataOperation, facts| Run::default().step(op, &facts, None, Nanos::ZERO);
+    let dump = DataOperation { phase: Phase::Dump, ..DataOperation::default() };
+    let running = Facts { command_alloc: Some("db".into()), ..Facts::default() };
+    assert_eq!(next(&dump, running.clone()), Action::Call(Step::Dump("db".into())));
+    assert!(matches!(next(&dump, Facts { meets_migration: true, ..running }), Action::Advance(advance) if advance.to == Phase::Undo));
+
+    let drill = DataOperation { kind: OperationKind::Drill, phase: Phase::Load, warning: "told".to_owned(), ..DataOperation::default() };
+    assert_eq!(next(&drill, Facts::default()), Action::StartScratch);
+    assert_eq!(next(&drill, Facts { is_in_the_way: true, ..Facts::default() }), Action::Cancel);
 }

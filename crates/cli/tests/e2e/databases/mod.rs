@@ -7,6 +7,8 @@ use crate::{
     agent::Agent,
     api::text,
     app_sequences::project::{Cluster, Project},
+    command::run,
+    full_disk::SmallDisk,
     volume_backups::fixtures::{Repository, assert_contains, wait_for_start, writer},
     world::{World, eventually, world},
 };
@@ -14,7 +16,8 @@ use serde_json::json;
 use std::fs;
 
 fn with_commands(dump: &str, load: &str, rest: &str) -> Project {
-    let commands = format!(r#"dump = [ "sh" "-ec" "{dump}" ]; load = [ "sh" "-ec" "{load}" ]; check = [ "grep" "good" "/data/rows" ];"#);
+    let commands =
+        format!(r#"dump = [ "sh" "-ec" "{dump}" ]; load = [ "sh" "-ec" "{load}" ]; check = [ "sh" "-c" "grep good /data/rows" ];"#);
     Project {
         extra: format!(r#"job.db.group.db.backup = {{ schedule = "manual"; {commands} {rest} }};"#),
         ..Project::new("shop", true, false)
@@ -31,6 +34,7 @@ fn lose(world: &World, agent: &Agent) {
     let running = allocs.as_array().unwrap().iter().filter(|alloc| alloc["NodeName"] == node && alloc["ClientStatus"] == "running");
     let tasks = running.flat_map(|alloc| alloc["TaskStates"].as_object().unwrap().keys().map(|task| (text(&alloc["ID"]), task.as_str())));
     crate::storage::power_off(agent, &tasks.collect::<Vec<_>>());
+    world.floe(&["operator", "reset", "-confirm", "-data-dir", agent.data().to_str().unwrap()]).ok();
     let is_lost = |found: &serde_json::Value| found["Name"] == node && found["Status"] != "ready";
     eventually("the node is lost", || world.floe(&["node", "status", "-json"]).json().as_array()?.iter().any(is_lost).then_some(()));
 }
@@ -114,7 +118,7 @@ fn a_dump_is_loaded_into_a_host_volume_that_is_a_mount_point() {
     world(|world| {
         let data = world.dir().join("disk");
         let node = world.agent("n1").backs_up_to(&Repository::new(world)).static_volume("data", &data);
-        crate::command::run(world.program("mount", &["--bind", data.to_str().unwrap(), data.to_str().unwrap()])).ok();
+        run(world.program("mount", &["--bind", data.to_str().unwrap(), data.to_str().unwrap()])).ok();
         let agent = node.start();
         let block =
             json!({ "Schedule": "manual", "Dump": ["cat", "/data/rows"], "Load": ["tee", "/data/rows"], "Check": ["ls", "/data/rows"] });
@@ -128,6 +132,7 @@ fn a_dump_is_loaded_into_a_host_volume_that_is_a_mount_point() {
         assert_eq!(fs::read_to_string(data.join("rows")).unwrap(), "later");
         assert_contains(&world.floe(&["volume", "restore", "-yes", "data"]).ok(), &["previous content is deleted"]);
         assert_eq!(fs::read_to_string(data.join("rows")).unwrap(), "saved");
+        run(world.program("umount", &["-l", data.to_str().unwrap()])).ok();
     });
 }
 
@@ -145,5 +150,66 @@ fn a_compose_project_follows_its_dump_to_another_node() {
         cluster.sh(&wiki, "floe node replace n2 -with n1 -yes; floe node replace n2 -with n1 -yes; floe deploy").ok();
         let database = cluster.database(&wiki);
         assert_eq!((database.rows, database.schema), (rows, vec![1]));
+    });
+}
+
+#[test]
+fn dumps_drills_and_kept_data_give_way_on_a_full_disk() {
+    world(|world| {
+        let [store, disk] = ["repository", "disk"].map(|name| SmallDisk::with_options(world, name, "size=32m"));
+        let data = disk.0.join("data");
+        let agent = world.agent("n1").backs_up_to(&Repository::new(world)).static_volume("data", &data).start();
+        let dump = ["head", "-c", "3M", "/dev/urandom"];
+        let block = json!({ "Schedule": "manual", "Dump": dump, "Load": ["dd", "of=/data/rows"], "Check": ["true"] });
+        let job = writer("db", "data").group(|group| group["Backup"] = block);
+        agent.api().submit(&job);
+        wait_for_start(&agent, &job, 1);
+        world.floe(&["volume", "backup", "data"]).ok();
+        store.leave_free(1 << 20);
+        world.floe(&["volume", "backup", "data"]).fails(1, &["is full"]);
+        world.floe(&["volume", "restore", "-yes", "data"]).ok();
+        let is_kept = || fs::read_dir(&disk.0).unwrap().any(|entry| entry.unwrap().file_name().to_str().unwrap().starts_with(".floe"));
+        assert!(is_kept());
+
+        disk.leave_free(2 << 20);
+        eventually("the kept data is deleted", || (!is_kept()).then_some(()));
+        world.floe(&["volume", "restore", "-yes", "-undo", "data"]).fails(1, &["the replaced data is gone"]);
+        world.floe(&["volume", "drill", "data"]).fails(1, &["too little for the jobs"]);
+        world.floe(&["volume", "restore", "-yes", "data"]).fails(1, &["The data is still in"]);
+        assert_eq!((data.join("rows").metadata().unwrap().len(), is_kept()), (3 << 20, false));
+        run(world.program("umount", &["-l", store.0.to_str().unwrap(), disk.0.to_str().unwrap()])).ok();
+    });
+}
+
+#[test]
+fn the_old_backups_of_a_removed_stage_expire() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let stage = Project { stage: Some("qa".to_owned()), ..Project::new("shop", true, false) };
+        cluster.sh(&stage, "floe deploy; floe volume backup data").ok();
+        let restic = |arguments: &[&str]| cluster.repository.as_ref().unwrap().restic(world, arguments);
+        let saved = || restic(&["snapshots", "--json", "--tag=floe-volume"]).json().as_array().unwrap().clone();
+        let tags = saved()[0]["tags"].as_array().unwrap().iter().map(text).collect::<Vec<_>>().join(",");
+        for tags in [tags.clone(), tags.replace(",temporary=true", "")] {
+            restic(&["backup", "--time=2020-01-01 00:00:00", "--tag", &tags, world.file("old", "old").to_str().unwrap()]).ok();
+        }
+        for (line, left) in [("true", 3), ("floe stage remove -yes qa", 2)] {
+            cluster.sh(&stage, &format!("{line}; floe volume repository prune")).ok();
+            assert_eq!(saved().len(), left);
+        }
+    });
+}
+
+#[test]
+fn a_database_without_a_backup_block_is_named_once() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let task =
+            r#"driver = "docker"; config = { image = "127.0.0.1:1/postgres:17"; volume_driver = "local"; volumes = [ "db:/db" ]; };"#;
+        let file = world.file("db.nix", format!("{{ job.db.group.db.task.db = {{ {task} }}; }}"));
+        let warns = || world.floe(&["job", "run", "-detach", file.to_str().unwrap()]).stderr.contains("is not backed up");
+        assert_eq!([warns(), warns()], [true, false]);
+        agent.api().wait("it has its volume", "/v1/volumes/overview", |all| all[0]["UnsavedDatabase"].as_bool());
+        assert_contains(&world.floe(&["doctor"]).stdout, &["the database in volume \"db\""]);
     });
 }

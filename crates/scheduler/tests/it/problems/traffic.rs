@@ -60,7 +60,11 @@ impl Shop {
             let (state, nodes) = (self.cluster.world.state.clone(), ["n1".into()]);
             let row = |&(version, server_errors): &(u64, u64)| TrafficRow {
                 site: Site { namespace: "default".into(), hostname: "shop.test".to_owned(), service: "shop".to_owned() },
-                alloc_id: state.allocs_of_job(&key("web")).find(|alloc| alloc.job_version() == version).unwrap().id.clone(),
+                alloc_id: state
+                    .allocs_of_job(&key("web"))
+                    .find(|alloc| alloc.job_version() == version)
+                    .map(|alloc| alloc.id.clone())
+                    .unwrap_or_default(),
                 requests: RequestCounts { successful: 100 - server_errors, server_errors, ..Default::default() },
             };
             let rows = versions.iter().map(|version| (Nanos::ZERO, row(version))).collect();
@@ -112,6 +116,8 @@ fn a_rollout_is_compared_with_the_old_version() {
     for (before, during, expected) in [
         (0, &[(1, 30)][..], "Failed due to request errors: group \"g\" failed 30 of 100 requests, against 0 of 6000 before - rolling back"),
         (0, &[(1, 4)], "Deployment completed successfully - 64 of 1600 requests failed"),
+        // Version 9 has no instance.
+        (0, &[(1, 0), (9, 1)], "Deployment completed successfully - 16 requests failed while no instance ran; then 0 of"),
         (20, &[(1, 22)], "Deployment completed successfully - 352 of"),
         (0, &[], "Deployment completed successfully - too few requests"),
         (0, &[(0, 90), (1, 90)], "Deployment completed successfully - 1440 of"),

@@ -8,7 +8,7 @@ use super::{create_volume, placed, volume_job, volume_request, with_volume};
 use crate::support::{World, constraint, key, node, service, with_new_env};
 use floe_model::{
     AllocClientStatus, Job, JobType, Namespace, Nanos, Node, NodeStatus, Timestamp,
-    backup_policy::{BackupPolicy, Consistency, VOLUME_BACKUPS_SINCE},
+    backup_policy::{BackupPolicy, Consistency, DATABASES_ATTRIBUTE, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
     data_volume::LOCAL_ATTRIBUTE,
     group::DisconnectStrategy,
     tenancy::NamespaceSpec,
@@ -445,4 +445,20 @@ fn operations_are_bounded() {
     let kept = ended.iter().map(|id| w.state.data_operation(id).is_some());
     assert_eq!(kept.skip_while(|is_kept| !is_kept).count(), MAX_FINISHED_OPERATIONS);
     assert_eq!((w.state.data_operations().count(), w.state.volume_holds().count()), (MAX_FINISHED_OPERATIONS, 0));
+}
+
+#[test]
+fn dumps_need_an_upgraded_cluster_and_node() {
+    let mut job = database();
+    job.task_groups[0].backup = Some(BackupPolicy { dump: vec!["dump".to_owned()], ..BackupPolicy::default() });
+    let registration = RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
+    assert_eq!(Command::RegisterJob(registration).since(), DATABASES_SINCE);
+    for (version, is_upgraded) in [(DATABASES_SINCE - 1, true), (DATABASES_SINCE, false), (DATABASES_SINCE, true)] {
+        let mut w = World::default();
+        w.run(Command::SetClusterVersion { version });
+        let mut node = data_node(0);
+        node.attributes.extend(is_upgraded.then(|| (DATABASES_ATTRIBUTE.to_owned(), "true".to_owned())));
+        w.run(Command::RegisterNode { node: Box::new(node) });
+        assert_eq!(w.state.knows_dumps(&data(0)), is_upgraded && version == DATABASES_SINCE);
+    }
 }
