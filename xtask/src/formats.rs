@@ -27,6 +27,7 @@ const LOCAL_ROOTS: &[&str] = &[
     "storage/src/csi/claims.rs",
     "api::CsiClaim",
     "storage/src/operations/fs_snapshot.rs",
+    "storage/src/operations/kept.rs",
     "storage/src/operations/swap.rs",
     "storage/src/transfer/journal.rs",
     "cli/src/commands/connect/store.rs",
