@@ -52,6 +52,13 @@ impl ScratchSetup {
     }
 }
 
+impl crate::Node {
+    /// An ineligible node takes them too, because a recovery keeps jobs away until their data is back.
+    pub fn takes_scratch_tasks(&self) -> bool {
+        self.status == crate::NodeStatus::Ready && self.status_description.is_empty() && !self.drain
+    }
+}
+
 impl Job {
     /// For a scratch job, the short ID of its operation.
     pub fn scratch_operation(&self) -> Option<&str> {

@@ -18,6 +18,8 @@ pub(crate) struct NodeCache {
 #[derive(Debug, Default)]
 struct Partition {
     schedulable: Vec<Arc<Node>>,
+    /// The nodes that take only scratch tasks. Their cache indexes follow.
+    ineligible: Vec<Arc<Node>>,
     /// The feasibility cache index of the first node.
     first_index: usize,
     /// Number of nodes, including unschedulable ones.
@@ -36,12 +38,14 @@ impl NodeCache {
             partition.unhealthy += u64::from(node.status == NodeStatus::Ready && !node.status_description.is_empty());
             if node.is_schedulable() {
                 partition.schedulable.push(node.clone());
+            } else if node.takes_scratch_tasks() {
+                partition.ineligible.push(node.clone());
             }
         }
         let mut node_count = 0;
         for partition in partitions.values_mut() {
             partition.first_index = node_count;
-            node_count += partition.schedulable.len();
+            node_count += partition.schedulable.len() + partition.ineligible.len();
         }
         Self { index: view.table_index(Table::Nodes), partitions, feasibility: FeasibilityCache::new(node_count) }
     }
@@ -114,6 +118,11 @@ impl<'a> Candidates<'a> {
             if !partition.schedulable.is_empty() {
                 self.segments.push(Segment { start: self.len, first_index: partition.first_index, nodes: &partition.schedulable });
                 self.len += partition.schedulable.len();
+            }
+            if !partition.ineligible.is_empty() && job.scratch_operation().is_some() {
+                let first_index = partition.first_index + partition.schedulable.len();
+                self.segments.push(Segment { start: self.len, first_index, nodes: &partition.ineligible });
+                self.len += partition.ineligible.len();
             }
         }
         self.report_missing_datacenters(job);

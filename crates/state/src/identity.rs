@@ -25,6 +25,11 @@ impl State {
     /// The permissions of a task.
     pub fn workload_permissions(&self, workload: &Workload) -> Permissions {
         let job = self.job(&floe_model::JobKey { namespace: workload.namespace.clone(), id: workload.job.clone() });
+        // A new stage loads its dump before the job is registered.
+        let job = job.map(|job| &**job).or_else(|| {
+            let mut scratch = self.running_data_operations().filter_map(|operation| Some(&operation.scratch.as_ref()?.job));
+            scratch.find(|job| job.namespace == workload.namespace && job.id == workload.job)
+        });
         workload.permissions_in_app(job.and_then(|job| job.app()), self.policies().map(|policy| &**policy))
     }
 

@@ -325,7 +325,7 @@ fn load(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         _ if facts.is_in_the_way => Action::Cancel,
         ScratchState::Absent => Action::StartScratch,
         ScratchState::Unplaced => {
-            let advice = "it must be eligible, and have room for a copy of the task; a stopped job makes room";
+            let advice = "it must not be draining, and needs room for a copy of the task; a stopped job makes room";
             wait(PLACEMENT_TIMEOUT, format!("node {} cannot take the scratch task: {advice}", worked_on(op).node_name))
         }
         ScratchState::Starting => wait(SCRATCH_TIMEOUT, format!("the scratch task did not start within {SCRATCH_TIMEOUT}")),

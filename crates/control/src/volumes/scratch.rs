@@ -55,7 +55,7 @@ impl ScratchState {
             };
         }
         if alloc.is_terminal() {
-            return Self::Ended(format!("its allocation is {}", alloc.client_status));
+            return Self::Ended(format!("allocation {} is {}", alloc.id.short(), alloc.client_status));
         }
         let is_running = alloc.task_states.get(&scratch.setup.task).is_some_and(|task| task.state == TaskPhase::Running);
         if is_running { Self::Running(alloc.id.clone()) } else { Self::Starting }

@@ -87,7 +87,8 @@ impl Writer<'_> {
     fn fits(&self, id: &NodeId, node_plan: &NodePlan<'_>, job: Option<&Job>) -> bool {
         let Some(node) = self.state.node(id) else { return false };
         let only_updates = node_plan.placements.iter().all(|p| self.state.alloc(&p.id).is_some());
-        if !node.is_schedulable() && !only_updates {
+        let is_scratch = job.is_some_and(|job| job.scratch_operation().is_some());
+        if !(node.is_schedulable() || only_updates || (is_scratch && node.takes_scratch_tasks())) {
             return false;
         }
         let is_new = |p: &&&Allocation| self.state.alloc(&p.id).is_none();
