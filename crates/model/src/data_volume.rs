@@ -17,7 +17,10 @@ use crate::{
     validate::runs_images,
     volume::{HOST_VOLUME, VolumeRequest},
 };
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// Prefix of the node attributes that report whether a host volume holds node-local data. The volume name follows.
 pub const LOCAL_ATTRIBUTE: &str = "unique.volumes.local.";
@@ -67,11 +70,10 @@ impl DataVolume {
         let volume = |name, is_named| Self { name, is_named, is_sticky: false };
         let host = group.volumes.iter().filter(|(label, request)| request.volume_type == HOST_VOLUME && is_written(group, label, request));
         let host = host.map(|(_, request)| (volume(request.source_of(alloc_index(alloc_name)), false), AccessMode::of(request)));
-        host.chain(
-            group.tasks.iter().flat_map(|task| written_named_volumes(task, alloc_name)).map(|name| {
-                (volume(name.clone(), true), if is_shared(group, &name) { AccessMode::MultiWriter } else { AccessMode::Writer })
-            }),
-        )
+        let shared = shared_volumes(group);
+        host.chain(group.tasks.iter().flat_map(|task| written_named_volumes(task, alloc_name)).map(|name| {
+            (volume(name.clone(), true), if shared.contains(name.as_str()) { AccessMode::MultiWriter } else { AccessMode::Writer })
+        }))
         .collect()
     }
 
@@ -103,13 +105,15 @@ pub fn is_shared_mount(mount: &Value) -> bool {
     volume_option(mount, "access_mode") == Some(AccessMode::MultiWriter.as_str())
 }
 
-/// Whether the group declares that for this named volume.
-pub fn is_shared(group: &TaskGroup, name: &str) -> bool {
+/// The named volumes for which the group declares that.
+pub fn shared_volumes(group: &TaskGroup) -> BTreeSet<&str> {
     group
         .tasks
         .iter()
         .flat_map(volume_mounts)
-        .any(|mount| is_shared_mount(mount) && mount.get("source").is_some_and(|source| source == name))
+        .filter(|mount| is_shared_mount(mount))
+        .filter_map(|mount| mount.get("source")?.as_str())
+        .collect()
 }
 
 /// Whether a host volume holds data that only `node` has; `None` if the node does not report it.

@@ -4,7 +4,7 @@ use super::{PlacementRequest, Placer, SearchStats, score_meta};
 use floe_model::{
     Node, NodeId,
     alloc::AllocationMetric,
-    data_volume::{DataVolume, is_shared},
+    data_volume::{DataVolume, shared_volumes},
     ids::short,
     phrase::Phrase,
     volume_operation::HoldReason,
@@ -46,6 +46,7 @@ impl<'a> Placer<'a> {
         required: &[&DataLocation<'_>],
     ) -> Result<(), Box<AllocationMetric>> {
         let node = self.view.node(first.node);
+        let lost = required.iter().copied().find(|data| self.view.node(data.node).is_none_or(|node| node.status.is_unreachable()));
         let unmet =
             required.iter().copied().find(|data| data.node != first.node || node.is_some_and(|node| is_volume_replaced(data, node)));
         let mut stats = SearchStats::default();
@@ -64,20 +65,16 @@ impl<'a> Placer<'a> {
         if others > 0 {
             stats.evaluated += others;
             let has_writer = stats.alloc_filtered.keys().any(|reason| Phrase::OtherWriter.is_in(reason));
-            stats.alloc_filtered.insert(self.claim_filter_reason(unmet.unwrap_or(first), has_writer).into(), others);
+            stats.alloc_filtered.insert(self.claim_filter_reason(lost.or(unmet).unwrap_or(first), has_writer).into(), others);
         }
         Err(Box::new(self.metric(request.group, stats)))
     }
 
     /// Where this plan has put the first writer of a shared named volume, which has no claim yet.
     pub(super) fn node_of_shared_volume(&self, request: &PlacementRequest) -> Option<NodeId> {
-        let group = self.rules.get(request.group)?.spec;
-        let mut shared =
-            DataVolume::of_group(group, &request.name).into_iter().filter(|data| data.is_named && is_shared(group, &data.name));
-        shared.find_map(|data| {
-            let mut placed = self.proposed.placements().iter();
-            Some(placed.find(|alloc| self.job.group(&alloc.task_group).is_some_and(|other| is_shared(other, &data.name)))?.node_id.clone())
-        })
+        let shared = Some(shared_volumes(self.rules.get(request.group)?.spec)).filter(|names| !names.is_empty())?;
+        let shares = |group: &str| self.job.group(group).is_some_and(|other| !shared_volumes(other).is_disjoint(&shared));
+        self.proposed.placements().iter().find(|alloc| shares(&alloc.task_group)).map(|alloc| alloc.node_id.clone())
     }
 
     pub(super) fn place_beside(&mut self, request: &PlacementRequest, node: &NodeId) -> Result<(), Box<AllocationMetric>> {

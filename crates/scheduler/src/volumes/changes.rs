@@ -2,7 +2,7 @@
 
 use floe_model::{
     Job, NodeId, TaskGroup, Timestamp,
-    data_volume::{DataVolume, Mobility, is_local, is_shared},
+    data_volume::{DataVolume, Mobility, is_local, shared_volumes},
     host_volume::VolumeClaim,
     ids::{alloc_index, alloc_name, short},
 };
@@ -66,6 +66,7 @@ fn copy_warnings(view: &State, job: &Job, group: &TaskGroup) -> BTreeSet<String>
     let nodes_of = |claim: &VolumeClaim| {
         kept.iter().filter(|other| other.volume_name == claim.volume_name).map(|other| &other.node_id).collect::<Vec<_>>()
     };
+    let shared = shared_volumes(group);
     let mut lines = BTreeSet::new();
     for claim in surplus.iter().filter(|claim| index(claim) < stored && !kept.is_empty() && !nodes_of(claim).contains(&&claim.node_id)) {
         lines.insert(format!(
@@ -74,7 +75,8 @@ fn copy_warnings(view: &State, job: &Job, group: &TaskGroup) -> BTreeSet<String>
             view.claimed_volume(claim)
         ));
     }
-    for claim in kept.iter().filter(|claim| is_shared(group, &claim.volume_name) && nodes_of(claim).first() != Some(&&claim.node_id)) {
+    for claim in kept.iter().filter(|claim| shared.contains(claim.volume_name.as_str()) && nodes_of(claim).first() != Some(&&claim.node_id))
+    {
         lines.insert(format!(
             "{} stays on a separate copy, {}: copy its files to the first instance, run floe volume claim delete {}, and stop its allocation",
             claim.alloc_name,
@@ -133,6 +135,11 @@ fn failover_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String
 fn changed_source_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
     let (stored, name) = (view.job(&job.key())?, alloc_name(&job.id, &group.name, 0));
     let (old, new) = (DataVolume::all(stored, stored.group(&group.name)?, &name), DataVolume::all(job, group, &name));
+    let dumped = group.backup.as_ref().and_then(|block| block.dumped(group, &name));
+    let mut restored = view.volume_statuses().filter(|status| status.restored.is_some() && status.volume.namespace == job.namespace);
+    if dumped.is_some_and(|data| !old.contains(&data) && restored.any(|status| status.volume.is_named_by(&data))) {
+        return None;
+    }
     let only_in = |one: &[DataVolume], other: &[DataVolume]| {
         let names = one.iter().filter(|a| !other.iter().any(|b| (a.is_named, &a.name) == (b.is_named, &b.name))).map(ToString::to_string);
         Some(names.collect::<Vec<_>>().join(" and ")).filter(|names| !names.is_empty())

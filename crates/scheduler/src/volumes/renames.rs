@@ -4,7 +4,7 @@ use crate::feasible::{Requirements, cache::FeasibilityCache, is_in_datacenter_an
 use floe_model::{
     Job, JobType, TaskGroup,
     app::APPS_SINCE,
-    data_volume::{DataVolume, Mobility, is_shared},
+    data_volume::{DataVolume, Mobility, shared_volumes},
     host_volume::{AccessMode, VolumeClaim},
     ids::{alloc_index, alloc_name},
     volume_mark::MARKS_SINCE,
@@ -17,9 +17,15 @@ pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> V
     let PendingAlloc { job, group, name } = pending;
     let mut known = view.data_locations(pending);
     if view.cluster_version() >= APPS_SINCE {
+        let shared = shared_volumes(group);
         for volume in DataVolume::all(job, group, name) {
-            if volume.is_named && is_shared(group, &volume.name) && existing_copy(view, pending, &volume).is_some() {
-                known.retain(|data| data.volume != volume || data.is_required);
+            if volume.is_named
+                && shared.contains(volume.name.as_str())
+                && !known.iter().any(|data| data.volume == volume && !data.claim.released)
+                && let Some(claim) = shared_copy(view, job, &volume)
+            {
+                known.retain(|data| data.volume != volume);
+                known.push(DataLocation { volume: volume.clone(), claim, node: &claim.node_id, is_required: true });
             }
             if volume.is_named
                 && known.iter().all(|data| data.volume != volume)
@@ -43,15 +49,15 @@ pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> V
     awaited.unwrap_or(known)
 }
 
+/// Where the other writers of a shared volume are.
+fn shared_copy<'a>(view: &'a State, job: &Job, volume: &DataVolume) -> Option<&'a VolumeClaim> {
+    let claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim) && !claim.released);
+    claims.min_by_key(|claim| (claim.job_id != job.id, alloc_index(&claim.alloc_name))).map(|claim| &**claim)
+}
+
 /// Where a named volume that is new to `pending` already is: with another job of its app, or where a restore has put its only copy.
 fn existing_copy<'a>(view: &'a State, pending: PendingAlloc<'_>, volume: &DataVolume) -> Option<&'a VolumeClaim> {
     let job = pending.job;
-    if is_shared(pending.group, &volume.name) {
-        let claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim) && !claim.released);
-        if let Some(claim) = claims.min_by_key(|claim| (claim.job_id != job.id, alloc_index(&claim.alloc_name))) {
-            return Some(claim);
-        }
-    }
     if volume.mobility(pending.group) != Mobility::Pinned {
         return None;
     }
