@@ -14,6 +14,7 @@ use floe_api::{
 use floe_model::{
     AllocClientStatus, Job, JobType, Nanos, Node, NodeId,
     app::{is_pin, pinned_node},
+    data_volume::DataVolume,
 };
 use std::{
     collections::BTreeSet,
@@ -115,7 +116,8 @@ async fn plan(client: &ApiClient, loss: &Loss, target: &Node) -> anyhow::Result<
                 output::age(planned.snapshot_time.0)
             }
             Err(floe_api::ApiError::Refused { status: 400 | 404, message, .. }) => {
-                let is_needed = loss.jobs.iter().any(|job| job.namespace == *namespace && jobs.contains(&job.id));
+                let is_needed =
+                    loss.jobs.iter().any(|job| job.namespace == *namespace && jobs.contains(&job.id) && writes(job, &volume.name));
                 unsaved.extend(is_needed.then(|| format!("{}: {message}", volume.name)));
                 format!("NOT RESTORED: {message}")
             }
@@ -125,6 +127,12 @@ async fn plan(client: &ApiClient, loss: &Loss, target: &Node) -> anyhow::Result<
     }
     table(["Namespace", "Volume", "Jobs", "Backup"], rows, |row| row).or("The node has no volume to restore").print();
     Ok((restores, unsaved))
+}
+
+/// A job keeps its claim on a volume that it has left.
+fn writes(job: &Job, volume: &str) -> bool {
+    let instances = job.task_groups.iter().flat_map(|group| (0..group.count()).map(move |index| (group, format!("[{index}]"))));
+    instances.flat_map(|(group, name)| DataVolume::of_group(group, &name)).any(|data| data.name == volume)
 }
 
 /// Removing a server from Raft also revokes it.

@@ -115,6 +115,9 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
             Fate::Unchanged | Fate::Continued => continue,
             _ if !has_data(old) => continue,
             Fate::Replaced(new) if has_data(new) => (format!("the older volume {:?} would take its place", new.volume), Some(new)),
+            Fate::Replaced(new) if intent.jobs.iter().any(|job| job.id == old.job && makes_dumps(job)) => {
+                (format!("volume {:?} would take its place, empty unless you deploy with -upgrade {}", new.volume, old.volume), Some(new))
+            }
             Fate::Replaced(new) => (format!("volume {:?} would take its place, and nothing is copied to it", new.volume), Some(new)),
             Fate::Outlived(new) => (format!("only volume {:?} of job {:?} would remain", new.volume, new.job), Some(new)),
             Fate::Moved(new) => (format!("it would move from {:?} to {:?}, where the task may not look", old.path, new.path), None),
@@ -128,6 +131,10 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
         losses.push(Loss { mount: old.clone(), successor: successor.map(|new| new.job.clone()), objection });
     }
     losses
+}
+
+fn makes_dumps(job: &Job) -> bool {
+    job.task_groups.iter().flat_map(|group| &group.backup).any(|block| block.dump_kind().is_some())
 }
 
 /// The volumes that a renamed job would write beside its old self.

@@ -109,8 +109,12 @@ pub(super) async fn prepare(
     let mut jobs = parse(&conversion, project, stage)?;
     report::refuse(
         &conversion,
-        [secrets::missing(client, &conversion, &facts), target.obstacles(&jobs), Vec::from_iter(target.missing_data(&jobs, &running))]
-            .concat(),
+        [
+            secrets::missing(client, &conversion, &facts),
+            target.obstacles(&jobs),
+            Vec::from_iter(target.missing_data(&jobs, &running, stage)),
+        ]
+        .concat(),
     )?;
     print_notes("Not carried over", &conversion.skipped);
     print_notes("Notes", &conversion.notes);

@@ -18,7 +18,10 @@ use std::{
     process::ExitCode,
     time::{Duration, Instant},
 };
+use tokio::signal::unix::{SignalKind, signal};
 
+/// The status that shells report after SIGTERM.
+const EXIT_TERMINATED: i32 = 143;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STOP_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -52,7 +55,10 @@ pub(super) async fn run(client: &ApiClient, request: &ReleaseRequest, query: &Qu
     let new =
         new.with_context(|| format!("-upgrade: give the volume of job {:?} a new name in the file, and keep its backup block", job.id))?;
     let volumes = list(client).await?;
-    ensure!(find(&volumes, &new).is_none(), "-upgrade: the {new} exists, and may be out of date: choose another name");
+    ensure!(
+        find(&volumes, &new).is_none(),
+        "-upgrade: the {new} exists, and may be out of date: choose a name that is free, or delete that volume"
+    );
     let all = client.call(endpoint::VolumeOverviews, &[("name", name.to_owned())], &()).await?.value;
     let source = all.iter().find(|found| found.jobs.contains(&job.id) && !found.moved).context("-upgrade: the volume has no data")?;
     output::line(format!("The app is down while the {old} is dumped and loaded into the {new}."));
@@ -65,8 +71,10 @@ pub(super) async fn run(client: &ApiClient, request: &ReleaseRequest, query: &Qu
         stop_writers(client, &jobs, job, &group.name).await?;
         copy(client, source, load).await
     };
+    let mut terminate = signal(SignalKind::terminate())?;
     let result = tokio::select! {
         biased;
+        _ = terminate.recv() => Err(anyhow::anyhow!("terminated")),
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         result = copied => result,
     };
@@ -74,8 +82,15 @@ pub(super) async fn run(client: &ApiClient, request: &ReleaseRequest, query: &Qu
         for job in &jobs {
             replace_job(client, job.clone()).await.with_context(|| format!("{error:#}; the app is down: deploy its earlier version"))?;
         }
+        for load in client.call(endpoint::VolumeOperations, &[("name", new.name)], &()).await?.value {
+            if load.end_time.is_never() {
+                client.call(endpoint::CancelVolumeOperation(load.id), &[], &()).await.with_context(|| format!("{error:#}"))?;
+            }
+        }
         return Err(error.context("nothing was upgraded, and the app's jobs start again"));
     }
+    // The signal's default action does not return.
+    tokio::spawn(async move { terminate.recv().await.map(|()| std::process::exit(EXIT_TERMINATED)) });
     let back = crate::commands::release::hint(client, &format!("rollback -leave {}", output::quote(&new.name)), &release);
     output::line(format!("The {old} stays. To go back to it, without the later writes: {back}"));
     Ok(())
@@ -96,7 +111,9 @@ async fn stop_writers(client: &ApiClient, jobs: &[Job], database: &Job, group: &
     let started = Instant::now();
     loop {
         let mut live = client.allocations(Rows::default()).await?;
-        live.retain(|alloc| !alloc.client_status.is_terminal() && is_of_app(alloc.job_id.as_str()));
+        live.retain(|alloc| {
+            !alloc.client_status.is_terminal() && alloc.namespace == database.namespace && is_of_app(alloc.job_id.as_str())
+        });
         let Some(writer) = live.iter().find(|alloc| alloc.job_id != database.id || alloc.task_group != group) else { return Ok(()) };
         ensure!(started.elapsed() < STOP_TIMEOUT, "{} is still running", writer.name);
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -109,7 +126,12 @@ async fn copy(client: &ApiClient, source: &VolumeOverview, load: VolumeRestoreRe
     let backup = VolumeBackupRequest { volume: volume.clone(), consistency: String::new() };
     let saved = complete(client, client.call(endpoint::BackUpVolume, &[], &backup).await?.value).await?;
     let load = VolumeRestoreRequest { volume, snapshot_id: saved.snapshot_id, ..load };
-    complete(client, client.call(endpoint::RestoreVolume, &[], &load).await?.value).await.map(drop)
+    let loaded = complete(client, client.call(endpoint::RestoreVolume, &[], &load).await?.value).await?;
+    // Until its first dump, a lost node would leave the new volume without a backup.
+    let at = loaded.target.context("the restore has no target")?;
+    let volume = VolumeSelector { name: at.name, kind: at.kind, node: at.node_id.to_string() };
+    let backup = VolumeBackupRequest { volume, consistency: "stop".to_owned() };
+    complete(client, client.call(endpoint::BackUpVolume, &[], &backup).await?.value).await.map(drop)
 }
 
 async fn complete(client: &ApiClient, operation: VolumeOperationDetails) -> anyhow::Result<VolumeOperationDetails> {

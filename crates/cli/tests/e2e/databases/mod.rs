@@ -35,6 +35,8 @@ fn lose(world: &World, agent: &Agent) {
     let tasks = running.flat_map(|alloc| alloc["TaskStates"].as_object().unwrap().keys().map(|task| (text(&alloc["ID"]), task.as_str())));
     crate::storage::power_off(agent, &tasks.collect::<Vec<_>>());
     world.floe(&["operator", "reset", "-confirm", "-data-dir", agent.data().to_str().unwrap()]).ok();
+    let remains = format!("umount /run/{node}/netns/*-*; rm /run/{node}/netns/*-* {}/client/images/users/*", agent.data().display());
+    run(world.program("sh", &["-ec", &remains])).ok();
     let is_lost = |found: &serde_json::Value| found["Name"] == node && found["Status"] != "ready";
     eventually("the node is lost", || world.floe(&["node", "status", "-json"]).json().as_array()?.iter().any(is_lost).then_some(()));
 }
@@ -66,7 +68,7 @@ fn a_bad_dump_or_load_displaces_nothing() {
         assert_eq!(cluster.database(&shop), before);
 
         cluster.sh(&shop, "floe volume restore -yes -undo data").fails(1, &["no restore has kept"]);
-        cluster.sh(&shop, "floe deploy; floe volume restore -yes data").ok();
+        cluster.sh(&shop, "floe deploy; floe node eligibility -disable -self; floe volume restore -yes data").ok();
         for (line, rows) in
             [("true", &saved), ("floe volume restore -yes -undo data", &live), ("floe volume restore -yes -undo data", &saved)]
         {

@@ -171,6 +171,7 @@ fn postgres_gets_a_new_password_and_a_new_major_version() {
         shop.sh("floe exec -job db psql -U shop -c \"ALTER USER shop PASSWORD 'second'\"; floe var set nomad/apps/shop KEY=second").ok();
         assert_eq!(shop.rows(), 1);
         shop.insert();
+        Shop { flags: "-stage=qa", ..shop }.sh("floe stage create qa; floe var set nomad/apps/shop KEY=other; floe deploy").ok();
         let upgrade = |image, mount| {
             Shop { engine: Engine { image, mount, ..POSTGRES }, ..shop }.write();
             shop.sh("floe deploy -upgrade db")
@@ -181,6 +182,7 @@ fn postgres_gets_a_new_password_and_a_new_major_version() {
         assert_eq!(shop.sh("floe job inspect web").json()["Job"]["Stop"], false);
         let output = upgrade("postgres17", "db17:/var/lib/postgresql/data").ok();
         assert_eq!(version(), (2, "17".to_owned()));
+        assert_eq!(shop.sh("floe volume backups -json db17").json()[0]["Consistency"], "stop");
         let back = output.lines().find_map(|line| line.split_once("later writes: ")).unwrap().1;
         shop.sh(&format!("{back} -yes")).ok();
         assert_eq!(version(), (2, "15".to_owned()));
