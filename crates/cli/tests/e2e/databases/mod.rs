@@ -30,10 +30,7 @@ const LOAD: &str = "if grep eth0 /proc/net/dev; then exit 9; fi; cat >/data/rows
 /// Kills a node with its tasks, and waits until the servers have given it up.
 fn lose(world: &World, agent: &Agent) {
     let node = agent.name();
-    let allocs = agent.api().get("/v1/allocations?namespace=*");
-    let running = allocs.as_array().unwrap().iter().filter(|alloc| alloc["NodeName"] == node && alloc["ClientStatus"] == "running");
-    let tasks = running.flat_map(|alloc| alloc["TaskStates"].as_object().unwrap().keys().map(|task| (text(&alloc["ID"]), task.as_str())));
-    crate::storage::power_off(agent, &tasks.collect::<Vec<_>>());
+    agent.kill();
     world.floe(&["operator", "reset", "-confirm", "-data-dir", agent.data().to_str().unwrap()]).ok();
     let remains = format!("umount /run/{node}/netns/*-*; rm /run/{node}/netns/*-* {}/client/images/users/*", agent.data().display());
     run(world.program("sh", &["-ec", &remains])).ok();
