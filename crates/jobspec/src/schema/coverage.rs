@@ -33,8 +33,19 @@ fn sample(kind: Kind, budget: &Budget) -> Value {
         Kind::TextListMap => map(list(text("x"))),
         Kind::Untyped => map(int(7)),
         Kind::Enum(check) => {
-            let candidates =
-                ["batch", "delay", "fibonacci", "task_states", "poststop", "signal", "exited", "stop_first", "complete", "snapshot"];
+            let candidates = [
+                "batch",
+                "delay",
+                "fibonacci",
+                "task_states",
+                "poststop",
+                "signal",
+                "exited",
+                "stop_first",
+                "complete",
+                "snapshot",
+                "postgres",
+            ];
             text(candidates.into_iter().find(|w| check(w).is_ok()).unwrap())
         }
         Kind::Unsupported(_) => Value::Null,
