@@ -58,7 +58,7 @@ fn run(mut op: DataOperation, mut inject: impl FnMut(&mut DataOperation, &mut Fa
             Facts { users: running.map(str::to_owned).into_iter().collect(), command_alloc: running.map(Into::into), ..Facts::default() };
         let injected = inject(&mut op, &mut facts);
         let (line, results) = match run.step(&op, &facts, response.take(), Nanos::from_secs(second)) {
-            action @ (Action::StartScratch | Action::StopScratch | Action::Cancel) => panic!("{action:?} without a scratch task"),
+            action @ (Action::StartScratch | Action::StopScratch | Action::Cancel) => (format!("{action:?}"), Results::default()),
             Action::Advance(advance) => {
                 lines.extend((advance.action != HoldAction::None).then(|| format!("[{:?}]", advance.action)));
                 apply(&mut op, *advance);
