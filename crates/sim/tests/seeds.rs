@@ -80,7 +80,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (1_013_814_479, "a status report that a recovery had lost was never repeated"),
     (2_922_153_487, "a leader that had been demoted removed itself, and went on changing the membership"),
     (3_241_736_726, "a joining server's proposal was refused, and its duplicate was applied"),
-    (3_892_201_999, "simulation bug: entries that a server acknowledged in the instant of its crash were not seen"),
+    (3_892_201_999, "a plan in doubt was made again; simulation bug: entries acknowledged in the instant of a crash were not seen"),
 ];
 
 fn env_number(name: &str) -> Option<u64> {

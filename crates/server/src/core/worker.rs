@@ -86,16 +86,23 @@ async fn process(
 ) -> Result<EvalOutcome, ProposeError> {
     let eval = &delivery.eval;
     let mut min_index = eval.modify_index;
+    let job = eval.job_key();
+    if leader.plans_in_doubt.lock().contains(&job) {
+        // A barrier: once it is applied, the earlier plan has been applied too, or never will be.
+        min_index = consensus.propose_as_leader(Command::UpdateEvals { evals: Vec::new() }).await?.index;
+    }
     for _ in 0..plan_attempts(eval.job_type) {
         let Some(view) = view_at(consensus, min_index).await else { return Ok(EvalOutcome::Retry) };
         let Some(decision) = schedule(scheduler, consensus, view, eval.clone()).await else { return Ok(EvalOutcome::Retry) };
         if let Some(eval) = still_blocked(eval, &decision.plan) {
             return Ok(EvalOutcome::StillBlocked(Arc::new(eval)));
         }
+        leader.plans_in_doubt.lock().insert(job.clone());
         if !leader.is_outstanding(delivery).await {
             return Ok(EvalOutcome::Done);
         }
         let proposed = consensus.propose_as_leader(Command::Plan(Box::new(decision.plan))).await?;
+        leader.plans_in_doubt.lock().remove(&job);
         match proposed.outcome {
             Outcome::Plan { rejected } if rejected.is_empty() => return Ok(EvalOutcome::Done),
             Outcome::Plan { rejected } => {

@@ -5,10 +5,11 @@ pub(crate) mod heartbeats;
 use super::ServerConfig;
 use floe_api::rpc::{AskTurn, Turn};
 use floe_control::{Delivery, broker::BrokerCounts};
-use floe_model::{EvalId, Evaluation, JobType, NodeId};
+use floe_model::{EvalId, Evaluation, JobKey, JobType, NodeId};
 use floe_state::State;
 use heartbeats::HeartbeatInbox;
-use std::sync::Arc;
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// A request to the leader control loop.
@@ -36,11 +37,17 @@ pub(crate) struct LeaderHandle {
     /// The queue of the latest loop. It is closed while none runs.
     pub(crate) requests: watch::Sender<mpsc::Sender<Request>>,
     pub(crate) heartbeats: HeartbeatInbox,
+    /// The jobs with a proposed plan whose outcome is not known.
+    pub(crate) plans_in_doubt: Arc<Mutex<BTreeSet<JobKey>>>,
 }
 
 impl LeaderHandle {
     pub(crate) fn new(config: &ServerConfig) -> Self {
-        Self { requests: watch::Sender::new(mpsc::channel(1).0), heartbeats: HeartbeatInbox::new(config.heartbeat) }
+        Self {
+            requests: watch::Sender::new(mpsc::channel(1).0),
+            heartbeats: HeartbeatInbox::new(config.heartbeat),
+            plans_in_doubt: Arc::default(),
+        }
     }
 
     fn queue(&self) -> mpsc::Sender<Request> {
