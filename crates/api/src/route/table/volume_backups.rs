@@ -21,7 +21,7 @@ routes! {
 
     /// Download the dump with the ID `backup`, or the volume's latest. It needs the same permissions as a drill.
     VolumeDump: Get "/v1/volumes/dump", Namespace(Cap::HostVolumeCreate), Server,
-        () => Raw, [slow, query("name kind node backup")], volume_backups::databases::dump().await;
+        () => Raw, [restricted, slow, query("name kind node backup")], volume_backups::databases::dump().await;
 
     /// Start a move. Also needs `submit-job` and, for a host volume, `mount-readwrite`.
     MoveVolume: Put "/v1/volumes/move", Namespace(Cap::HostVolumeCreate), Server,
