@@ -43,7 +43,7 @@ fn due(state: &State, volume: &VolumeRef, block: &VolumePolicy, now: Timestamp) 
     let schedule = Schedule::parse(&block.policy.drills().filter(|_| !block.job.stop)?).ok()?;
     let time = due_drill(&schedule, Timestamp(block.job.submit_time), state.volume_status(&volume.key())?, now)?;
     let is_busy = state.running_data_operations().any(|other| other.kind == OperationKind::Drill && other.volume.node_id == volume.node_id);
-    (state.node(&volume.node_id)?.is_schedulable() && !is_busy && state.operation_on(&volume.key()).is_none()).then_some(time)
+    (state.node(&volume.node_id)?.takes_scratch_tasks() && !is_busy && state.operation_on(&volume.key()).is_none()).then_some(time)
 }
 
 async fn plan(server: &Server, state: &State, volume: &VolumeRef, block: &VolumePolicy) -> Result<Vec<DataOperation>, String> {

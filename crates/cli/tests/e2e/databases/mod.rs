@@ -98,10 +98,11 @@ fn a_failed_drill_is_a_problem_until_one_works() {
         let shop = with_commands(DUMP, LOAD, r#"drill = "* * * * * * *";"#);
         cluster.sh(&shop, "floe deploy").ok();
         cluster.database(&shop).insert("bad");
-        cluster.sh(&shop, "floe volume backup data").ok();
+        cluster.sh(&shop, "floe node eligibility -disable -self; floe volume backup data").ok();
         let api = cluster.agent.api();
         let has_problem = || api.get("/v1/problems?namespace=shop").to_string().contains("drill-failed");
         eventually("the scheduled drill fails", || has_problem().then_some(()));
+        cluster.sh(&shop, "floe node eligibility -enable -self").ok();
 
         let shop = with_commands(DUMP, LOAD, "");
         cluster.sh(&shop, "floe deploy; while floe volume operation list | grep running; do sleep 1; done").ok();
