@@ -30,7 +30,7 @@ struct Loss {
     id: NodeId,
     name: String,
     volumes: Vec<VolumeOverview>,
-    /// The jobs that use those, or name the node.
+    /// The jobs that use those, name the node, or ran on it.
     jobs: Vec<Job>,
 }
 
@@ -83,12 +83,16 @@ impl Loss {
         let (id, name) = known.pop_first().with_context(|| format!("node {dead} is up: floe node drain -move-volumes loses no write"))?;
         ensure!(known.is_empty(), "{dead:?} matches several nodes: give the ID");
         volumes.retain(|found| found.volume.node_id == id && !found.moved && !(found.jobs.is_empty() && found.last_backup_time.is_never()));
+        let mut displaced = everywhere.allocations(Rows::default()).await?;
+        displaced
+            .retain(|alloc| alloc.node_id == id && !matches!(alloc.client_status, AllocClientStatus::Complete | AllocClientStatus::Failed));
         let mut jobs = Vec::new();
         for stub in everywhere.jobs(Rows::default()).await?.into_iter().filter(|stub| !stub.stop && stub.parent_id.is_empty()) {
             let job = client.in_namespace(stub.namespace.as_str()).job(stub.id.as_str()).await?;
             let has_volume = volumes.iter().any(|found| found.namespace == job.namespace && found.jobs.contains(&job.id));
+            let is_displaced = displaced.iter().any(|alloc| alloc.namespace == job.namespace && alloc.job_id == job.id);
             // A migration would run again if it were changed.
-            if !job.runs_once() && !job.job_type.is_system() && (has_volume || pinned_node(&job) == Some(&name)) {
+            if !job.runs_once() && !job.job_type.is_system() && (has_volume || is_displaced || pinned_node(&job) == Some(&name)) {
                 jobs.push(job);
             }
         }
