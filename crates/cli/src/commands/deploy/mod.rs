@@ -143,7 +143,8 @@ async fn provide_volumes(
     }
     let namespace = client.namespace().unwrap_or_default();
     let mut app = request.app.clone();
-    if app.is_empty() && args.from.is_some() {
+    // Only the load of a dump needs the name, for the app's secrets.
+    if app.is_empty() && args.from.is_some() && sources.iter().any(|source| source.job.uses_database_features()) {
         app = client.call(endpoint::PlanRelease, query, request).await?.value.release.app;
     }
     match (&global.stage, args.from.as_deref()) {
