@@ -91,7 +91,14 @@ fn ended(job: &Job, stored: &Job) -> Vec<String> {
             "this version ends the job's scheduled backups of volume {name:?}: to keep them, cover it with a `backup` block with a schedule"
         )
     };
-    names(stored).difference(&names(job)).map(describe).collect()
+    // After a major upgrade, the same block dumps the volume's successor.
+    let dumped = |group: &TaskGroup| group.backup.as_ref().filter(|block| block.periodic().is_some())?.dumped(group, "[0]");
+    let mut kept = names(job);
+    for group in job.task_groups.iter().filter(|group| dumped(group).is_some()) {
+        let left = stored.group(&group.name).and_then(dumped).filter(|old| !DataVolume::of_group(group, "[0]").contains(old));
+        kept.extend(left.map(|old| (old.name, old.is_named)));
+    }
+    names(stored).difference(&kept).map(describe).collect()
 }
 
 fn conflicts(job: &Job, cluster: &Cluster<'_>) -> BTreeSet<String> {

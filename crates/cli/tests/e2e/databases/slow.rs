@@ -180,7 +180,9 @@ fn postgres_gets_a_new_password_and_a_new_major_version() {
         upgrade("postgres17", POSTGRES.mount).fails(1, &["a new name"]);
         upgrade("postgres17", "db17:/elsewhere").fails(1, &["another path", "nothing was upgraded"]);
         assert_eq!(shop.sh("floe job inspect web").json()["Job"]["Stop"], false);
-        let output = upgrade("postgres17", "db17:/var/lib/postgresql/data").ok();
+        let outcome = upgrade("postgres17", "db17:/var/lib/postgresql/data");
+        assert!(!outcome.stderr.contains("scheduled backups"), "{}", outcome.stderr);
+        let output = outcome.ok();
         assert_eq!(version(), (2, "17".to_owned()));
         assert_eq!(shop.sh("floe volume backups -json db17").json()[0]["Consistency"], "stop");
         let back = output.lines().find_map(|line| line.split_once("later writes: ")).unwrap().1;
