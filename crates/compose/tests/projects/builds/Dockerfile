@@ -1,0 +1,4 @@
+ARG TAG=old
+FROM --platform=$BUILDPLATFORM \
+  base:${TAG} AS shop-worker
+FROM shop-worker
