@@ -70,7 +70,7 @@ fn pull(base_dir: &Path, name: &str) {
         credentials: None,
         uploads: None,
         force: false,
-        timeout: Duration::from_secs(600),
+        timeout: None,
         holder_id: "bench".to_owned(),
     };
     runtime.block_on(images.acquire(&pull, |_| {})).unwrap();

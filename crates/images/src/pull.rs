@@ -52,8 +52,8 @@ pub struct PullRequest {
     pub uploads: Option<Uploads>,
     /// Whether to contact the registry even if the image is cached.
     pub force: bool,
-    /// The timeout of the pull.
-    pub timeout: Duration,
+    /// Without one, a pull ends only when its source fails or stalls.
+    pub timeout: Option<Duration>,
     /// The ID of the lease holder, such as a task: letters, digits, `.`, `_` and `-`. The image stays cached while it is leased.
     pub holder_id: String,
 }
@@ -131,9 +131,10 @@ impl Images {
         let mut warning = None;
         let cached = self.inner.store.record(&key);
         if pull.force || is_mutable || cached.is_none() {
-            let pulled = match tokio::time::timeout(pull.timeout, self.wait_for_pull(pull, &name, &key, &mut on_progress)).await {
+            let after = pull.timeout.unwrap_or(Duration::MAX);
+            let pulled = match tokio::time::timeout(after, self.wait_for_pull(pull, &name, &key, &mut on_progress)).await {
                 Ok(outcome) => outcome,
-                Err(_) => Err(ImageError::Timeout { image: name.clone(), after: pull.timeout }),
+                Err(_) => Err(ImageError::Timeout { image: name.clone(), after }),
             };
             match pulled {
                 // Fall back to the cached image, so that a task can restart while its registry is down or its password has expired.

@@ -186,12 +186,16 @@ impl PullTask {
         for (i, ((blob, format), id)) in manifest.layers.iter().zip(&ids).enumerate() {
             let Some(chain) = chain_ids.get(i) else { break };
             // No download was started if the layer is already unpacked.
-            let _blob = match downloads.remove(&i) {
+            let download = match downloads.remove(&i) {
                 Some(download) => Some(download.await.map_err(|e| self.task_error(e))??),
                 None => None,
             };
             let open = open_file(self.inner.store.blob_path(&origin.file_id(blob)), *format);
-            self.unpack_layer(&mut layers, *chain, *id, Some(blob.digest), open).await?;
+            let unpacked = self.unpack_layer(&mut layers, *chain, *id, Some(blob.digest), open).await;
+            if let Some(download) = download.filter(|_| !matches!(unpacked, Err(ImageError::Cancelled { .. }))) {
+                download.delete_blob();
+            }
+            unpacked?;
         }
         let saved = self.save_record(digest, config, layers).await;
         drop(pins);

@@ -70,7 +70,6 @@ struct Index {
 pub(crate) enum PinTarget {
     Image(String),
     Layer(Digest),
-    /// The blob is deleted when its last pin is dropped.
     Blob(Digest),
 }
 
@@ -364,6 +363,22 @@ fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<BTreeMap<String, T>, Imag
     Ok(found)
 }
 
+impl Pin {
+    /// Deletes the pinned download, unless another pull needs it. One that is only unpinned stays for the next attempt.
+    pub(crate) fn delete_blob(self) {
+        let store = self.store.clone();
+        let target = self.target.clone();
+        drop(self);
+        let index = store.index.lock();
+        if let PinTarget::Blob(digest) = &target
+            && !index.pins.contains_key(&target)
+        {
+            // Garbage collection removes what is left.
+            drop(fs::remove_file(store.blob_path(digest)));
+        }
+    }
+}
+
 impl Drop for Pin {
     fn drop(&mut self) {
         let mut index = self.store.index.lock();
@@ -373,10 +388,6 @@ impl Drop for Pin {
         });
         if remaining == Some(0) {
             index.pins.remove(&self.target);
-            if let PinTarget::Blob(digest) = &self.target {
-                // The blob is unpacked and no longer needed. A partial download stays for the next attempt.
-                drop(fs::remove_file(self.store.blob_path(digest)));
-            }
         }
     }
 }

@@ -38,11 +38,9 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 use tokio::sync::mpsc;
 
-const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How many files an event names.
 const MAX_NAMED_FILES: usize = 5;
 /// How much of an image's `/etc/passwd` is read.
@@ -128,7 +126,7 @@ impl VolumeFiles {
     async fn pull(&self, alloc: &Allocation, task: &str, image: &str) -> Result<PathBuf, LaunchError> {
         let source = image.parse::<Source>().map_err(|error| error.to_string())?;
         let (uploads, holder_id) = (uploads_for(&source, &self.link, alloc), holder(&alloc.id, task));
-        let request = PullRequest { source, credentials: None, uploads, force: false, timeout: PULL_TIMEOUT, holder_id };
+        let request = PullRequest { source, credentials: None, uploads, force: false, timeout: None, holder_id };
         self.has_pulled.store(true, Ordering::Relaxed);
         let pulled = self.images.clone()?.acquire(&request, |_| {}).await;
         match pulled.map_err(|error| LaunchError { message: floe_errors::chain(&error), fatal: error.is_fatal() })?.layers.as_slice() {

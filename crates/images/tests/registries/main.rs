@@ -67,7 +67,7 @@ fn pull(name: &str, holder_id: &str) -> PullRequest {
         credentials: None,
         uploads: None,
         force: false,
-        timeout: Duration::from_secs(120),
+        timeout: None,
         holder_id: holder_id.to_owned(),
     }
 }
@@ -309,11 +309,35 @@ async fn pull_is_shared_and_cancelled_with_its_last_waiter() {
         hold.then(|| Response { gate: Some(held.clone()), ..serving.content(request) })
     });
     let other = pull(&registry.name("other:v1"), "one");
-    let short = PullRequest { timeout: Duration::from_millis(50), ..other.clone() };
+    let short = PullRequest { timeout: Some(Duration::from_millis(50)), ..other.clone() };
     let timed_out = node.images.acquire(&short, |_| {}).await.unwrap_err();
     assert!(matches!(timed_out, ImageError::Timeout { .. }) && !timed_out.is_fatal(), "{timed_out}");
     gate.open();
     node.images.acquire(&other, |_| {}).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_pull_keeps_its_finished_downloads() {
+    let registry = Registry::start();
+    registry.push("web", "v1", &image());
+    let [lower, upper] = [0, 1].map(|n| Digest::of(&image().layers[n].packed).to_string());
+    let gate = Arc::new(Gate::default());
+    let held = gate.clone();
+    let serving = registry.clone();
+    registry
+        .rule(move |request, _| request.path.contains(&lower).then(|| Response { gate: Some(held.clone()), ..serving.content(request) }));
+    let node = Node::new(Settings::default());
+    let name = registry.name("web:v1");
+    let file = node.dir.path().join("blobs").join(upper.trim_start_matches("sha256:"));
+    let pause = || tokio::time::sleep(Duration::from_millis(100));
+    tokio::select! {
+        _ = node.pull(&name, "one") => unreachable!("the lower layer is held"),
+        () = async { while !file.exists() { pause().await } } => pause().await,
+    }
+    registry.clear_log();
+    gate.open();
+    node.pull(&name, "one").await.unwrap();
+    assert_eq!((registry.requests(&upper).len(), file.exists()), (0, false));
 }
 
 #[tokio::test(flavor = "multi_thread")]

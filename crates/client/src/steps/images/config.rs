@@ -27,8 +27,6 @@ use std::{
     time::Duration,
 };
 
-/// The default `image_pull_timeout`.
-const DEFAULT_PULL_TIMEOUT: Duration = Duration::from_secs(300);
 /// The highest permitted tmpfs mode, which is also the default.
 pub(super) const MAX_TMPFS_MODE: u32 = 0o1777;
 /// The stop signal if neither the job nor the image sets one.
@@ -172,7 +170,7 @@ impl Config {
             credentials: self.credentials.clone(),
             uploads: None,
             force: self.force_pull,
-            timeout: self.pull_timeout.unwrap_or(DEFAULT_PULL_TIMEOUT),
+            timeout: self.pull_timeout,
             holder_id: shim_id(alloc, task),
         })
     }
