@@ -50,6 +50,8 @@ pub(crate) enum Event {
     SetupMessage(String),
     /// A driver's progress message about a starting task: the task name and the message.
     DriverMessage(String, String),
+    /// The task, and the progress of its pull that has no timeout.
+    Pulling(String, String),
     /// An event from a task's templates.
     Templates(String, TemplateEvent),
     Started(String, Arc<TaskProcess>, Timestamp),

@@ -1,6 +1,9 @@
 //! Fails deployments that miss their progress deadline, or whose tasks cannot use a secret.
 
-use floe_model::{Deployment, JobKey, Timestamp, deployment::DeploymentStatus};
+use floe_model::{
+    Deployment, JobKey, Timestamp,
+    deployment::{DeploymentState, DeploymentStatus},
+};
 use floe_state::{Command, State};
 
 /// Nomad's status description for a missed progress deadline.
@@ -13,11 +16,9 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
     view.deployments()
         .filter(|d| d.status == DeploymentStatus::Running)
         .filter_map(|d| {
-            let overdue = d
-                .task_groups
-                .values()
-                .filter(|g| g.progress_deadline.0 > 0)
-                .any(|g| must_progress(view, g) && !g.require_progress_by.is_never() && g.require_progress_by <= now);
+            let overdue = d.task_groups.values().filter(|g| g.progress_deadline.0 > 0).any(|g| {
+                must_progress(view, g) && !g.require_progress_by.is_never() && g.require_progress_by <= now && !was_pulling(view, d, g, now)
+            });
             // Without a deadline, the first unhealthy allocation fails the deployment.
             let unhealthy = d.task_groups.values().any(|g| g.progress_deadline.0 == 0 && g.unhealthy_allocs > 0);
             let description = if overdue { NO_PROGRESS } else { UNHEALTHY };
@@ -25,6 +26,13 @@ pub fn expired(view: &State, now: Timestamp) -> Vec<Command> {
             Some(Command::UpdateDeployment { id: d.id.clone(), status: DeploymentStatus::Failed, description })
         })
         .collect()
+}
+
+/// Whether an image was still being pulled less than a deadline ago. After a failure that does not count, or replacements could go on forever.
+fn was_pulling(view: &State, deployment: &Deployment, group: &DeploymentState, now: Timestamp) -> bool {
+    let key = JobKey { namespace: deployment.namespace.clone(), id: deployment.job_id.clone() };
+    let mut pulls = view.allocs_of_job(&key).filter(|alloc| alloc.deployment_id == deployment.id).filter_map(|alloc| alloc.pulls_until());
+    group.unhealthy_allocs == 0 && pulls.any(|until| now < until.plus(group.progress_deadline))
 }
 
 /// The status description if a task cannot use a secret. Every replacement would fail alike, so the deadline is not awaited.
@@ -39,17 +47,6 @@ fn secret_failure(view: &State, deployment: &Deployment) -> Option<String> {
 
 /// Whether the progress deadline still applies to the group. It does not while healthy canaries wait for promotion, which they may do
 /// indefinitely.
-fn must_progress(view: &State, group: &floe_model::deployment::DeploymentState) -> bool {
+fn must_progress(view: &State, group: &DeploymentState) -> bool {
     if group.needs_promotion() { !view.is_promotable(group) } else { group.healthy_allocs < group.desired_total }
-}
-
-/// The earliest progress deadline, at which [`expired`] may next fail a deployment.
-pub fn next_deadline(view: &State) -> Option<Timestamp> {
-    let active = view.deployments().filter(|d| d.status == DeploymentStatus::Running);
-    active
-        .flat_map(|d| d.task_groups.values())
-        .filter(|g| g.progress_deadline.0 > 0 && must_progress(view, g))
-        .map(|g| g.require_progress_by)
-        .filter(|t| !t.is_never())
-        .min()
 }

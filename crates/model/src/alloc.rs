@@ -1,6 +1,7 @@
 //! Allocations: a task group placed on a node, and its status.
 
 mod outcome;
+pub mod pull;
 mod reason;
 
 pub use outcome::{BatchOutcome, INTERRUPTED, TIMED_OUT};

@@ -101,6 +101,13 @@ pub enum Input {
         /// The message.
         message: String,
     },
+    /// A pull without a timeout is still running.
+    Pulling {
+        /// The task.
+        task: String,
+        /// Its progress.
+        message: String,
+    },
     /// A task could not be started.
     StartFailed {
         /// The task.
@@ -481,6 +488,7 @@ impl AllocMachine {
             Input::PrefetchFailed { task, error, is_artifact: true } => self.add_event(&task, events::download_failed(now, &error)),
             Input::PrefetchFailed { task, error, is_artifact: false } => {
                 self.add_event(&task, events::driver_failed(now, &error));
+                self.tasks.entry(task).and_modify(|task| task.has_failed_prefetch = true);
                 if let Some(tracker) = self.health_tracker.as_mut().filter(|_| error.starts_with(floe_model::secret::UNUSABLE)) {
                     tracker.observe(HealthState::Failed, now);
                 }
@@ -496,6 +504,7 @@ impl AllocMachine {
                 return self.with_task(&task, |t| t.started(at));
             }
             Input::DriverMessage { task, message } => return self.with_task(&task, |t| t.driver_message(&message, now)),
+            Input::Pulling { task, message } => self.record_pull(&task, &message, now),
             Input::StartFailed { task, error, fatal } => {
                 return self.handle_exit(&task, now, |t| t.start_failed(events::driver_failed(now, &error), fatal, now, jitter));
             }
@@ -583,6 +592,13 @@ impl AllocMachine {
         let is_whole_group = serving.peek().is_some() && serving.all(|(name, _)| restarted.contains(name));
         let ends_services = is_whole_group || restarted.iter().any(|name| self.order.backs_group_services(name));
         if ends_services { RestartScope::Group(self.shutdown_delay) } else { RestartScope::Task }
+    }
+
+    fn record_pull(&mut self, task: &str, message: &str, now: Timestamp) {
+        let until = self.tasks.get_mut(task).and_then(|task| task.record_pull(message, now));
+        if let Some((tracker, until)) = self.health_tracker.as_mut().zip(until) {
+            tracker.restart_deadline(until);
+        }
     }
 
     fn add_event(&mut self, task: &str, event: TaskEvent) {

@@ -102,6 +102,7 @@ impl Input {
             | Input::StartFailed { error: text, .. }
             | Input::DownloadFailed { error: text, .. }
             | Input::DriverMessage { message: text, .. }
+            | Input::Pulling { message: text, .. }
             | Input::Token { message: text, .. }
             | Input::Template { message: text, .. }
             | Input::ScriptSucceeded { message: text, .. }

@@ -26,6 +26,7 @@
 //! condition is met: its lifecycle hook and its `after` blocks.
 
 mod oom;
+mod pull;
 mod recover;
 
 use crate::{
@@ -127,6 +128,7 @@ pub struct TaskMachine {
     awaits_start_condition: bool,
     /// Whether it is a Compose service whose restart policy covers only its own exits, and not reboots or failed starts.
     pub(crate) may_exit: bool,
+    pub(crate) has_failed_prefetch: bool,
 }
 
 impl TaskMachine {
@@ -141,6 +143,7 @@ impl TaskMachine {
             kill_timeout: task.kill_timeout(),
             shutdown_delay: task.shutdown_delay,
             awaits_start_condition: false,
+            has_failed_prefetch: false,
             may_exit: !job_type.is_batch() && floe_model::container::compose::may_exit(task),
         }
     }

@@ -222,6 +222,7 @@ impl Runner {
             }
             Event::RegistrationFailed(message) => self.dispatch(Input::RegistrationFailed(message)),
             Event::SetupMessage(message) => self.dispatch(Input::SetupMessage(message)),
+            Event::Pulling(task, message) => self.dispatch(Input::Pulling { task, message }),
             Event::DriverMessage(task, message) => self.dispatch(Input::DriverMessage { task, message }),
             Event::Templates(task, event) => self.handle_template_event(task, event),
             Event::PrepareFailed(error) => {

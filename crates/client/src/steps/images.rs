@@ -32,12 +32,15 @@ use floe_node::{
     paths::{NodePaths, shim_id},
 };
 use floe_runtime::{Bind, Driver, Signal};
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// The image-related `config` keys of the `wasm` driver, and the path where its tasks see the image.
 const MODULE_KEYS: [&str; 4] = ["image", "auth", "force_pull", "image_pull_timeout"];
 const MODULE_DIR: &str = "/module";
+/// A migration runs only once, so its restart policy cannot repeat a failed pull.
+const MIGRATION_RETRIES: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) struct ContainerImages {
     pub(super) host: Arc<Host>,
@@ -181,12 +184,20 @@ async fn acquire(
     let mut pull = config.pull_request(&alloc.id, task).map_err(|message| LaunchError { message, fatal: true })?;
     pull.uploads = pushed::uploads_for(&pull.source, link, alloc);
     let may_be_local = matches!(&pull.source, Source::Registry(name) if ["docker.io", "localhost"].contains(&name.registry.as_str()));
-    let image = match pull_image(images, &pull, task, events).await {
-        Err(error) if config.auth_soft_fail && pull.credentials.is_some() && matches!(error.inner(), ImageError::Denied { .. }) => {
-            send(events, Event::DriverMessage(task.to_owned(), format!("{error}; retrying without credentials"))).await;
-            pull_image(images, &PullRequest { credentials: None, ..pull }, task, events).await
+    let mut retries = if alloc.job.as_ref().is_some_and(|job| job.is_migration()) { MIGRATION_RETRIES } else { 0 };
+    let image = loop {
+        match pull_image(images, &pull, task, events).await {
+            Err(error) if config.auth_soft_fail && pull.credentials.is_some() && matches!(error.inner(), ImageError::Denied { .. }) => {
+                send(events, Event::DriverMessage(task.to_owned(), format!("{error}; retrying without credentials"))).await;
+                pull.credentials = None;
+            }
+            Err(error) if retries > 0 && !error.is_fatal() && !matches!(error.inner(), ImageError::RateLimited { .. }) => {
+                send(events, Event::DriverMessage(task.to_owned(), format!("{error}; retrying"))).await;
+                retries -= 1;
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            image => break image,
         }
-        image => image,
     };
     image.map_err(|error| {
         let hint = if may_be_local && matches!(error.inner(), ImageError::NotFound { .. }) { LOCAL_IMAGE_HINT } else { "" };
@@ -202,7 +213,8 @@ async fn pull_image(images: &Images, pull: &PullRequest, task: &str, events: &mp
         crash::point("start: the image is on its way");
     });
     let start_message = format!("Downloading image {}", pull.source);
-    let image = with_progress(acquired, progress_rx, (events, task), (&start_message, "Image pull progress")).await;
+    let periodic = if pull.timeout.is_some() { Event::DriverMessage } else { Event::Pulling };
+    let image = with_progress(acquired, progress_rx, (events, task), (&start_message, "Image pull progress"), periodic).await;
     let was_pulled = progress_tx.borrow().is_some();
     crash::point("start: the image is there");
     let image = image?;

@@ -119,7 +119,8 @@ impl NixPackages {
             }
             nix.prepare(&request, &progress_tx).await.map_err(|e| failed(floe_errors::chain(&e), e.is_fatal()))
         };
-        let closure = with_progress(fetch, progress_rx, (events, &task.name), ("Fetching packages", "Packages")).await;
+        let closure =
+            with_progress(fetch, progress_rx, (events, &task.name), ("Fetching packages", "Packages"), Event::DriverMessage).await;
         crash::point("start: packages are put together");
         Ok((closure?, request.uploaded))
     }

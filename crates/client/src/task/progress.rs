@@ -1,11 +1,8 @@
 //! Reports the progress of a slow download in a task's events.
 
 use crate::events::{Event, send};
-use std::time::Duration;
+use floe_model::alloc::pull::REPORT_INTERVAL;
 use tokio::sync::{mpsc, watch};
-
-/// How often the progress of a slow download is reported.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Awaits `work` and reports its progress as task events: `start_message` at the first update, then periodically the latest update.
 pub(crate) async fn with_progress<T>(
@@ -13,6 +10,7 @@ pub(crate) async fn with_progress<T>(
     mut updates: watch::Receiver<Option<impl std::fmt::Display>>,
     (events, task): (&mpsc::Sender<Event>, &str),
     (start_message, label): (&str, &str),
+    periodic: fn(String, String) -> Event,
 ) -> T {
     let report = |message| send(events, Event::DriverMessage(task.to_owned(), message));
     tokio::pin!(work);
@@ -22,10 +20,10 @@ pub(crate) async fn with_progress<T>(
         _ = updates.changed() => report(start_message.to_owned()).await,
     }
     loop {
-        if let Ok(done) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
+        if let Ok(done) = tokio::time::timeout(REPORT_INTERVAL.to_std(), &mut work).await {
             return done;
         }
         let last = updates.borrow().as_ref().map(|update| format!("{label}: {update}"));
-        report(last.unwrap_or_else(|| start_message.to_owned())).await;
+        send(events, periodic(task.to_owned(), last.unwrap_or_else(|| start_message.to_owned()))).await;
     }
 }

@@ -106,7 +106,8 @@ impl Submitted<'_> {
         if status == Unplaced && owner_of(&self.job.meta).is_some() {
             return false;
         }
-        self.now.since(self.own.submit_time) >= START_DEADLINE
+        let since = self.allocs().filter_map(Allocation::pulls_until).fold(self.own.submit_time, Timestamp::max);
+        self.now.since(since) >= START_DEADLINE
     }
 
     fn migration(&self, steps: &mut Vec<ReleaseStep>) -> Verdict {

@@ -7,6 +7,7 @@ use floe_model::{Allocation, DeploymentId, Nanos, Timestamp, alloc::AllocDeploym
 pub(super) struct HealthTracker {
     deployment: DeploymentId,
     min_healthy: Nanos,
+    limit: Nanos,
     deadline: Timestamp,
     /// Whether service checks count.
     uses_checks: bool,
@@ -45,10 +46,12 @@ impl HealthTracker {
         };
         // Double a deadline that equals `min_healthy_time`. `migrate` allows that, but it would leave the tasks no time to start.
         let deadline = deadline.map(|limit| if min_healthy == Some(limit) { limit.saturating_add(limit) } else { limit });
+        let limit = deadline.unwrap_or(Nanos::from_mins(5));
         Some(HealthTracker {
             deployment: alloc.deployment_id.clone(),
             min_healthy: min_healthy.unwrap_or_default(),
-            deadline: now.plus(deadline.unwrap_or(Nanos::from_mins(5))),
+            limit,
+            deadline: now.plus(limit),
             uses_checks: check != Some(HealthCheck::TaskStates),
             healthy_since: None,
             verdict: None,
@@ -58,6 +61,10 @@ impl HealthTracker {
     /// Whether this tracker is for the allocation's current deployment.
     pub(super) fn is_for(&self, alloc: &Allocation) -> bool {
         self.deployment == alloc.deployment_id
+    }
+
+    pub(super) fn restart_deadline(&mut self, from: Timestamp) {
+        self.deadline = self.deadline.max(from.plus(self.limit));
     }
 
     pub(super) fn uses_checks(&self) -> bool {
