@@ -331,4 +331,9 @@ pub trait NodeApi: Send + Sync + 'static {
 
     /// Removes the directory of the given terminal allocation, or of all terminal allocations. Returns the number removed.
     fn collect_folders(&self, only: Option<AllocId>) -> BoxFuture<'static, Result<usize, NodeError>>;
+
+    /// Removes the cached images that no task uses. The default is for a node without a cache.
+    fn collect_images(&self) -> BoxFuture<'static, Result<(), NodeError>> {
+        Box::pin(async { Ok(()) })
+    }
 }

@@ -42,6 +42,7 @@ pub(crate) struct Collector {
     pub(crate) reporter: Reporter,
     pub(crate) dirs_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) db: Db,
+    pub(crate) images: Option<floe_images::Images>,
     /// `client.gc_max_allocs`; 0 sets no limit.
     pub(crate) max_allocs: AtomicUsize,
     /// The reason for each collection until it is saved to a file, which can fail on a full disk.
@@ -58,6 +59,11 @@ impl Collector {
                 tracing::debug!(%error, "failed to archive finished allocations; retrying");
             }
         }
+    }
+
+    pub(crate) async fn remove_unused_images(&self, age: Duration) -> Result<(), NodeError> {
+        let Some(images) = &self.images else { return Ok(()) };
+        images.remove_unused(age).await.map_err(|error| NodeError::Failed(floe_errors::chain(&error)))
     }
 
     /// Lets the forwarders send the remaining logs of terminal allocations (all, or `only` one).

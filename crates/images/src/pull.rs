@@ -5,6 +5,7 @@ use crate::{
     digest::Digest,
     error::ImageError,
     fetch::blocking,
+    gc::Retention,
     layout,
     manifest::Platform,
     pull_task::PullTask,
@@ -238,9 +239,27 @@ impl Images {
     pub fn collect_garbage(&self) -> Result<Vec<String>, ImageError> {
         self.inner.store.collect_garbage(self.inner.settings.retention)
     }
+
+    /// Removes the images and downloads that nothing has used for `age`, however long they would be kept otherwise.
+    ///
+    /// # Errors
+    /// If a file cannot be removed.
+    pub async fn remove_unused(&self, age: Duration) -> Result<(), ImageError> {
+        self.inner.remove_unused(age).await
+    }
 }
 
 impl Inner {
+    pub(crate) async fn remove_unused(&self, delay: Duration) -> Result<(), ImageError> {
+        // A caller that needs the space must also wait for another's deletions.
+        let _lock = self.lock("removal".to_owned()).await;
+        let store = self.store.clone();
+        for image in blocking(move || store.collect_garbage(Retention { delay, max_bytes: u64::MAX })).await? {
+            tracing::info!(%image, "removed an unused image");
+        }
+        Ok(())
+    }
+
     /// Returns an image's cache key, and whether its reference may now resolve to different content. The key includes the credentials, so
     /// that an image pulled with one job's credentials is not served to a job without them. Common layers are still stored only once.
     /// The key of a pushed image includes its namespace instead.

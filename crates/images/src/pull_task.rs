@@ -18,12 +18,14 @@ use crate::{
     unpack::{UnpackOptions, unpack},
     uploads::{PushedImage, Uploads},
 };
-use std::{collections::HashMap, fmt, io::Read, path::PathBuf, sync::Arc};
+use std::{collections::HashMap, fmt, io::Read, path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 /// Maximum concurrent layer downloads per image.
 const MAX_CONCURRENT_DOWNLOADS: usize = 3;
+/// The space that a pull may need for each byte that it downloads: that byte, and what it typically unpacks to.
+const SPACE_FACTOR: u64 = 4;
 /// Maximum nesting depth of image indexes.
 const MAX_INDEX_DEPTH: usize = 4;
 
@@ -63,11 +65,34 @@ impl PullTask {
     /// Pulls the image until done or cancelled, and publishes the result.
     pub(crate) async fn run(self, request: PullRequest) {
         let stop = self.stop.clone();
-        let outcome = match stop.run_until_cancelled(self.pull(request)).await {
+        let outcome = match stop.run_until_cancelled(self.pull_with_room(request)).await {
             Some(outcome) => outcome,
             None => Err(ImageError::Cancelled { image: self.name.clone() }),
         };
         self.state.send_modify(|s| s.outcome = Some(outcome.map_err(Arc::new)));
+    }
+
+    /// If the disk fills up, removes the unused images and tries once more.
+    async fn pull_with_room(&self, request: PullRequest) -> Result<(), ImageError> {
+        match self.pull(request.clone()).await {
+            Err(ImageError::Io { source, .. }) if source.kind() == std::io::ErrorKind::StorageFull => {
+                self.inner.remove_unused(Duration::ZERO).await?;
+                self.pull(request).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Removes the unused images ahead of a download that may not fit, because a full disk would also harm the running tasks.
+    async fn make_room(&self, origin: &Origin, manifest: &Manifest) -> Result<(), ImageError> {
+        let store = &self.inner.store;
+        let needed = self.state.borrow().progress.total_bytes.saturating_mul(SPACE_FACTOR);
+        let disk = rustix::fs::statvfs(store.temp_dir()).map_err(|error| self.task_error(error))?;
+        if needed > disk.f_bavail.saturating_mul(disk.f_frsize) {
+            let _resumed: Vec<Pin> = manifest.layers.iter().map(|(blob, _)| store.pin(PinTarget::Blob(origin.file_id(blob)))).collect();
+            self.inner.remove_unused(Duration::ZERO).await?;
+        }
+        Ok(())
     }
 
     async fn pull(&self, request: PullRequest) -> Result<(), ImageError> {
@@ -181,6 +206,7 @@ impl PullTask {
         let chain_ids = chain_ids(self.scope(origin.scope()), &ids);
         let pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
         self.report_totals(manifest, &chain_ids);
+        self.make_room(origin, manifest).await?;
         let mut downloads = self.start_downloads(origin, manifest, &chain_ids);
         let mut layers = Vec::new();
         for (i, ((blob, format), id)) in manifest.layers.iter().zip(&ids).enumerate() {

@@ -1,4 +1,4 @@
-//! Reclaims space on a nearly full disk by removing the directories of terminal allocations, before running allocations are affected.
+//! Reclaims space on a nearly full disk by removing unused images and the directories of terminal allocations.
 //! Otherwise the directories stay until the servers garbage-collect the allocation. The logs of failed allocations go last.
 
 use super::{POLL_INTERVAL, pressure::Evictor, retained::RetainedLogs};
@@ -15,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How often directories are collected while free space is not low.
 const GC_INTERVAL: Duration = Duration::from_secs(10);
+/// How long an unused image waits for its next task while free space is not low.
+const IMAGE_GRACE: Duration = Duration::from_secs(300);
 
 /// Reclaims space periodically until the agent stops.
 pub(crate) async fn reclaim_space(collector: Arc<Collector>, stop: CancellationToken) {
@@ -25,6 +27,12 @@ pub(crate) async fn reclaim_space(collector: Arc<Collector>, stop: CancellationT
         let space = Space::of(host.paths.allocs());
         if space.is_low() || space.problem().is_some() || collected_at.elapsed() >= GC_INTERVAL {
             let live = registry.read().values().filter(|entry| !entry.runner.is_finished()).cloned().collect();
+            if space.is_low() || reason_to_collect(host).is_some() {
+                let age = if space.is_low() { Duration::ZERO } else { IMAGE_GRACE };
+                if let Some(Err(error)) = stop.run_until_cancelled(collector.remove_unused_images(age)).await {
+                    tracing::warn!(%error, "the disk is nearly full, and unused images could not be removed");
+                }
+            }
             retained.enforce(&collector, &stop).await;
             collect(&collector, &stop).await;
             collected_at = Instant::now();

@@ -188,6 +188,13 @@ impl NodeApi for Client {
         })
     }
 
+    fn collect_images(&self) -> BoxFuture<'static, Result<(), NodeError>> {
+        let collector = self.inner.collector.clone();
+        // The removal goes on if the caller stops waiting.
+        let removal = floe_node::spawn(async move { collector.remove_unused_images(Duration::ZERO).await });
+        Box::pin(async { removal.await.map_err(|error| NodeError::Failed(error.to_string()))? })
+    }
+
     fn make_volume(&self, volume: HostVolume) -> BoxFuture<'static, Result<MadeHostVolume, NodeError>> {
         Box::pin(volumes::create(self.inner.provisioner.clone(), volume))
     }

@@ -333,11 +333,21 @@ async fn volume_operations(components: &Components, registry: &Registry, dirs: V
     VolumeOperations::new(context, host.config.backup.clone()).await
 }
 
-fn collector(Components { host, dirs_lock, reporter, db, .. }: &Components, registry: &Registry) -> Collector {
+fn collector(Components { host, dirs_lock, reporter, db, images, .. }: &Components, registry: &Registry) -> Collector {
     let forwarders = forward::forwarders(registry.clone(), host.paths.clone(), (host.node.subscribe(), host.config.region.clone()));
     let (registry, reporter, dirs_lock) = (registry.clone(), reporter.clone(), dirs_lock.clone());
     let max_allocs = host.config.gc_max_allocs.into();
-    Collector { host: host.clone(), registry, forwarders, reporter, dirs_lock, db: db.clone(), max_allocs, reasons: Default::default() }
+    Collector {
+        host: host.clone(),
+        registry,
+        forwarders,
+        reporter,
+        dirs_lock,
+        db: db.clone(),
+        images: images.clone().ok(),
+        max_allocs,
+        reasons: Default::default(),
+    }
 }
 
 /// Forwards Consul registration failures to the runners of the affected allocations, unless they have finished.

@@ -79,6 +79,7 @@ const ACTIONS: &[(&str, &str, usize)] = &[
     ("GET", "/v1/client/stats", 1),
     ("GET", "/v1/client/metadata", 1),
     ("PUT", "/v1/client/metadata", 2),
+    ("PUT", "/v1/client/images/gc?node_id=none", 2),
     ("PUT", "/v1/client/gc?node_id=none", 2),
     ("PUT", "/v1/client/allocation/none/gc", 2),
     ("GET", "/v1/client/allocation/none/exec?command=%5B%22ls%22%5D", 2),

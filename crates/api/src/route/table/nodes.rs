@@ -47,6 +47,10 @@ routes! {
     ClientGc: Put "/v1/client/gc", Area(Area::Node, Level::Write), Node,
         () => Value, [restricted, query("node_id"), aliases(&[(Method::Get, "/v1/client/gc")])], gc::all().await;
 
+    /// Delete the cached images that no task uses on this node, or on `node_id`.
+    ClientImageGc: Put "/v1/client/images/gc", Area(Area::Node, Level::Write), Node,
+        () => Value, [restricted, query("node_id")], gc::images().await;
+
     /// Read a file of the Nix binary cache that the nodes' stores form.
     ClientPackages(file): Get "/v1/client/nix/{file*}", LocalOrMember, Owner,
         () => Raw, [], packages::read(file).await;
