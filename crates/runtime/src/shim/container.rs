@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, fchown};
 use std::path::{Path, PathBuf};
 
 use libcontainer::container::builder::ContainerBuilder;
@@ -26,7 +27,7 @@ use super::{RunningTask, StartError, privileged};
 use crate::cgroup::Cgroup;
 use crate::command;
 use crate::error::Context;
-use crate::ids::MAX_ID;
+use crate::ids::{IdMap, MAX_ID};
 use crate::mount::fd_path;
 use crate::namespaces::HostNamespaces;
 use crate::process::ProcessId;
@@ -92,14 +93,14 @@ pub(super) fn start(
     overlays.make_read_only()?;
     let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux);
     if spec.options.open_stdin {
-        builder = builder.with_stdin(output.open_stdin()?);
+        builder = builder.with_stdin(hand_over(output.open_stdin()?, spec, &identity)?);
     }
     let plan = plan(spec, &program, &link)?;
     let listener_fd = plan.broker.as_ref().map(|broker| broker.listener_fd);
     let mut container = builder
         .with_root_path(STATE)?
-        .with_stdout(stdout)
-        .with_stderr(stderr)
+        .with_stdout(hand_over(stdout, spec, &identity)?)
+        .with_stderr(hand_over(stderr, spec, &identity)?)
         .with_executor(InitExecutor::new(plan))
         .as_init(BUNDLE)
         .with_systemd(false)
@@ -127,6 +128,16 @@ pub(super) fn start(
         ExecOutcome::Running => Ok(RunningTask { task, child: init, link: Some(link), broker, exit_pipe: None }),
         ExecOutcome::Failed(errno) => Err(StartError::Exec(command::explain_exec_failure(&spec.command, &program, errno))),
     }
+}
+
+/// Gives a pipe to the task's user, because entrypoints change the owner or mode of `/dev/stdout`. The host's `/dev/null` stays as it is.
+fn hand_over(stream: OwnedFd, spec: &TaskSpec, identity: &Identity) -> Result<OwnedFd, StartError> {
+    let stream = std::fs::File::from(stream);
+    if stream.metadata().context(|| "inspect a standard stream")?.file_type().is_fifo() {
+        let [uid, gid] = [identity.uid, identity.gid].map(|id| Some(IdMap(spec.host_root_id()).to_host(id)));
+        fchown(&stream, uid, gid).context(|| "give a standard stream to the task's user")?;
+    }
+    Ok(stream.into())
 }
 
 /// Adds `HOSTNAME` and `HOME`, which programs in images expect, to an image task's environment. This happens here because the home
