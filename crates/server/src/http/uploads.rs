@@ -10,10 +10,11 @@ use floe_api::uploads::{BlobStatus, MAX_CHUNK_BYTES, UploadListStub, UploadReque
 use floe_model::{
     Namespace,
     acl::Capability,
+    stage::STAGE_KEY,
     upload::{Blob, MAX_UPLOAD_BYTES, UPLOADS_SINCE, Upload, UploadKind},
 };
 use floe_state::{Command, State, Table, uploads::UploadChange};
-use std::{io::Read, sync::Arc};
+use std::{collections::BTreeMap, io::Read, sync::Arc};
 
 impl Row for UploadListStub {
     fn key(&self) -> Key<'_> {
@@ -74,6 +75,19 @@ fn failure(ctx: &Ctx, error: StoreError) -> Failure {
     Failure::text(error.status(), message)
 }
 
+/// The blobs that a stage need not be sent. They are in a namespace where the caller could run them, so it learns nothing new.
+fn reusable(ctx: &Ctx, state: &State, upload: &Upload) -> Vec<(Namespace, Blob)> {
+    if state.namespace(&upload.namespace).is_none_or(|own| !own.meta.contains_key(STAGE_KEY)) {
+        return Vec::new();
+    }
+    let mut wanted: BTreeMap<_, _> = upload.blobs.iter().map(|blob| (&blob.digest, blob)).collect();
+    let mut found = Vec::new();
+    for other in state.uploads().filter(|other| ctx.check_capability(&other.namespace, Capability::SubmitJob).is_ok()) {
+        found.extend(other.blobs.iter().filter_map(|blob| wanted.remove(&blob.digest)).map(|blob| (other.namespace.clone(), blob.clone())));
+    }
+    found
+}
+
 pub(super) async fn put(ctx: &Ctx) -> Result<Reply, Failure> {
     let decoded = ctx.decode::<UploadRequest>()?;
     if let Some(field) = decoded.unknown.first() {
@@ -87,7 +101,7 @@ pub(super) async fn put(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad(mismatch));
     }
     let uploads = ctx.server()?.uploads().map_err(|e| failure(ctx, e))?;
-    let missing = uploads.begin(&upload).await.map_err(|e| failure(ctx, e))?;
+    let missing = uploads.begin(&upload, reusable(ctx, &state, &upload)).await.map_err(|e| failure(ctx, e))?;
     if !missing.is_empty() || !uploads.replicate(&upload).await.map_err(|e| failure(ctx, e))? {
         return Reply::plain(&UploadStatus { stored: false, missing });
     }

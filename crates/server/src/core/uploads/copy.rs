@@ -80,7 +80,7 @@ impl Uploads {
     pub(crate) async fn start_copy(self: &Arc<Self>, upload: Arc<Upload>) -> Result<bool, StoreError> {
         let this = self.clone();
         let copy = tokio::spawn(async move {
-            this.begin(&upload).await?;
+            this.begin(&upload, Vec::new()).await?;
             this.copy(&upload).await
         });
         let Ok(finished) = timeout(COPY_WAIT, copy).await else { return Ok(false) };

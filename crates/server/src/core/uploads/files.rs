@@ -106,6 +106,16 @@ impl BlobFiles {
         Ok(is_damaged && fs::remove_file(path).map(|()| true)?)
     }
 
+    /// Gives a namespace the blob of another as a hard link, if that one is here and intact.
+    pub(super) fn link(&self, from: &Namespace, to: &Namespace, blob: &Blob) -> Result<(), StoreError> {
+        let path = self.path(to, &blob.digest)?;
+        if length(&path)?.is_some() || self.resume_at(from, blob)?.is_some() || self.discard_if_damaged(from, &blob.digest)? {
+            return Ok(());
+        }
+        fs::hard_link(self.path(from, &blob.digest)?, path)?;
+        Ok(floe_os::sync(&self.dir)?)
+    }
+
     /// The names of all files.
     pub(super) fn list(&self) -> io::Result<BTreeSet<String>> {
         match fs::read_dir(&self.dir) {

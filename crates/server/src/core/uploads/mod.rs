@@ -128,7 +128,12 @@ impl Uploads {
     }
 
     /// Protects an upload's blobs from deletion until its row is written. Returns the missing ones, if there is space for them.
-    pub(crate) async fn begin(self: &Arc<Self>, upload: &Arc<Upload>) -> Result<Vec<BlobStatus>, StoreError> {
+    /// The `borrowed` ones are taken from those namespaces.
+    pub(crate) async fn begin(
+        self: &Arc<Self>,
+        upload: &Arc<Upload>,
+        borrowed: Vec<(Namespace, Blob)>,
+    ) -> Result<Vec<BlobStatus>, StoreError> {
         let (upload, index) = (upload.clone(), self.consensus.view().index());
         self.on_disk(move |this| {
             let mut pending = this.pending.lock();
@@ -136,6 +141,11 @@ impl Uploads {
             pending.truncate(MAX_PENDING - 1);
             pending.push_front(Pending { upload: upload.clone(), since: Instant::now(), index });
             drop(pending);
+            for (from, blob) in &borrowed {
+                if let Err(error) = this.files.link(from, &upload.namespace, blob) {
+                    tracing::warn!(%from, digest = blob.digest, %error, "failed to reuse a blob; it has to be sent");
+                }
+            }
             this.missing(&upload)
         })
         .await
