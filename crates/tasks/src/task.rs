@@ -129,6 +129,7 @@ pub struct TaskMachine {
     /// Whether it is a Compose service whose restart policy covers only its own exits, and not reboots or failed starts.
     pub(crate) may_exit: bool,
     pub(crate) has_failed_prefetch: bool,
+    memory_limit: Option<(&'static str, i64)>,
 }
 
 impl TaskMachine {
@@ -144,6 +145,7 @@ impl TaskMachine {
             shutdown_delay: task.shutdown_delay,
             awaits_start_condition: false,
             has_failed_prefetch: false,
+            memory_limit: oom::memory_limit(task),
             may_exit: !job_type.is_batch() && floe_model::container::compose::may_exit(task),
         }
     }
@@ -281,19 +283,19 @@ impl TaskMachine {
         let exit = &self.attribute_oom_kill(exit);
         match self.phase {
             Phase::Running | Phase::Starting => {
-                self.state.push_event(events::terminated(exit));
+                self.record_exit(exit);
                 self.apply_restart_policy(exit.is_success(), now, jitter)
             }
             Phase::Restarting { is_counted: true, .. } => {
-                self.state.push_event(events::terminated(exit));
+                self.record_exit(exit);
                 self.apply_restart_policy(false, now, jitter)
             }
             Phase::Restarting { .. } => {
-                self.state.push_event(events::terminated(exit));
+                self.record_exit(exit);
                 self.restart_as_requested(now)
             }
             Phase::Delaying { .. } | Phase::Stopping { .. } => {
-                self.state.push_event(events::terminated(exit));
+                self.record_exit(exit);
                 self.state.push_event(events::killed(now));
                 self.mark_dead(now);
                 Vec::new()

@@ -111,7 +111,7 @@ fn oom_kill_is_reported_as_the_cause() {
         });
         let terminated = terminated_event(&agent.api().alloc(&alloc));
         assert_eq!((&terminated["Details"]["oom_killed"], &terminated["Signal"]), (&json!("true"), &json!(9)), "{terminated:#}");
-        assert!(world.floe(&["alloc", "status", &alloc]).ok().contains("OOM Killed"));
+        assert!(world.floe(&["alloc", "status", &alloc]).ok().contains("OOM Killed\" (its limit is "));
     });
 }
 

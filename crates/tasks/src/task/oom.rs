@@ -2,12 +2,29 @@
 
 use super::{Exit, TaskMachine};
 use crate::events;
-use floe_model::{Nanos, TaskState, Timestamp, alloc::event};
+use floe_model::{
+    Nanos, Task, TaskState, Timestamp, Value,
+    alloc::{TaskEvent, event},
+    resources::DEFAULT_MEMORY_MB,
+};
 
 /// A failure within this time after a kill is attributed to it.
 const CAUSE_WINDOW: Nanos = Nanos::from_secs(10);
 /// The exit code of a process that got SIGKILL, and of a shell that ran it.
 const KILLED_CODE: i32 = 137;
+const MEMORY_KEY: &str = "resources.memory";
+
+/// The key that limits the task's memory, and its value.
+pub(super) fn memory_limit(task: &Task) -> Option<(&'static str, i64)> {
+    let resources = task.resources.as_ref()?;
+    let keys = [
+        (MEMORY_KEY, resources.memory_mb),
+        ("resources.memory_max", resources.memory_max_mb),
+        ("memory_hard_limit", task.config.get("memory_hard_limit").and_then(Value::as_i64)),
+    ];
+    let highest = keys.into_iter().filter_map(|(key, value)| Some((key, value?))).max_by_key(|(_, value)| *value);
+    highest.filter(|_| resources.memory_max_mb != Some(-1))
+}
 
 /// The kills in a task's current run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +64,19 @@ impl TaskMachine {
         if let Some(known) = known {
             self.state.events.remove(known.position);
         }
-        self.state.push_event(events::out_of_memory(now, count, known.map(|known| known.last)));
+        self.push_kill(events::out_of_memory(now, count, known.map(|known| known.last)));
+    }
+
+    pub(super) fn record_exit(&mut self, exit: &Exit) {
+        if exit.oom_killed { self.push_kill(events::terminated(exit)) } else { self.state.push_event(events::terminated(exit)) }
+    }
+
+    fn push_kill(&mut self, mut event: TaskEvent) {
+        if let Some((key, mebibytes)) = self.memory_limit {
+            let origin = if (key, mebibytes) == (MEMORY_KEY, DEFAULT_MEMORY_MB) { ", the default of" } else { ", from" };
+            event.display_message += &format!(" (its limit is {mebibytes} MiB{origin} {key})");
+        }
+        self.state.push_event(event);
     }
 
     /// Returns the exit with `oom_killed` set only if a kill ended the task. Any other kill gets its own event.

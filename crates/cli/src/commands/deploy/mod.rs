@@ -81,6 +81,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         anyhow::ensure!(!needs_release(args), "-app, -backup, -migrate and -prune need a release, but {reason}");
         crate::output::warning(&format!("no release is made, because {reason}; the jobs are submitted as by floe job run"));
         plan::show_all(&client, &sources, args.verbose).await?;
+        release::name_default_limits(sources.iter().map(|source| &source.job));
         if args.dry_run {
             return Ok(ExitCode::SUCCESS);
         }

@@ -20,7 +20,9 @@ use floe_api::{
     route::endpoint,
     types::JobPlanResponse,
 };
-use floe_model::{JobId, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase, secret::UNUSABLE};
+use floe_model::{
+    Job, JobId, Task, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase, resources::DEFAULT_MEMORY_MB, secret::UNUSABLE,
+};
 use std::{path::Path, process::ExitCode, time::Duration};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,6 +55,22 @@ fn common_client(client: &ApiClient, sources: &[Source]) -> Option<ApiClient> {
     let place = |client: &ApiClient| (client.namespace().unwrap_or(DEFAULT_NAMESPACE).to_owned(), client.region().map(str::to_owned));
     let first = clients.next()?;
     (clients.all(|other| place(&other) == place(&first)) && sources.iter().all(|source| source.job.multiregion.is_none())).then_some(first)
+}
+
+/// Under Docker a container has no limit, so nobody expects this one.
+pub(super) fn name_default_limits<'j>(jobs: impl Iterator<Item = &'j Job>) {
+    let is_unstated = |task: &Task| {
+        task.resources.as_ref().is_none_or(|own| own.memory_mb.is_none() && own.memory_max_mb.is_none())
+            && !task.config.contains_key("memory_hard_limit")
+    };
+    let tasks = jobs.flat_map(|job| job.task_groups.iter().flat_map(|group| &group.tasks).map(move |task| (job, task)));
+    let names: Vec<_> = tasks.filter(|(_, task)| is_unstated(task)).map(|(job, task)| format!("{}/{}", job.id, task.name)).collect();
+    if !names.is_empty() {
+        output::note(&format!(
+            "These tasks state no resources.memory, so they are killed above {DEFAULT_MEMORY_MB} MiB: {}",
+            names.join(", ")
+        ));
+    }
 }
 
 pub(super) async fn run(
@@ -103,6 +121,8 @@ pub(super) async fn run(
             output::line("");
         }
     }
+    let is_changed = |job: &&Job| planned.plans.get(job.id.as_str()).is_some_and(plan::has_changes);
+    name_default_limits(sources.iter().map(|source| &source.job).filter(is_changed));
     release::summarize(&planned).print();
     if !is_compose && !planned.plans.values().any(plan::has_changes) {
         let services = sources.iter().filter(|source| !source.job.job_type.is_batch());
