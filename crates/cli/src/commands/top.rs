@@ -7,6 +7,7 @@ use crate::{
 };
 use floe_api::{ApiClient, history::History, route::endpoint::UsageHistory};
 use floe_model::{
+    Nanos,
     history::{Figures, SeriesKey, SeriesKind},
     ids::DEFAULT_NAMESPACE,
 };
@@ -33,10 +34,28 @@ pub(super) async fn command(client: &ApiClient, args: &TopArgs) -> anyhow::Resul
     let current = if args.since.is_none() { Some(client.call(UsageHistory, &query, &()).await?.value) } else { None };
     let shown = current.as_ref().unwrap_or(&range);
     let warnings: std::collections::BTreeSet<_> = range.warnings.iter().chain(&shown.warnings).collect();
-    Ok(View::json_or(args.json, shown, |_| view(current.as_ref(), &range))?.warnings(warnings))
+    let mut earlier = History::default();
+    if !args.json {
+        query.retain(|(key, _)| *key != "until");
+        query.extend([("since", "14d"), ("until", PEAK_TIME), ("kind", "task")].map(|(key, value)| (key, value.to_owned())));
+        earlier = client.call(UsageHistory, &query, &()).await?.value;
+    }
+    Ok(View::json_or(args.json, shown, |_| view(current.as_ref(), &range, &earlier))?.warnings(warnings))
 }
 
-fn view(current: Option<&History>, range: &History) -> View {
+/// A size, if the figures cover a day. `earlier` has the tasks that ran before the last one.
+fn suggestion(key: &SeriesKey, peak: &Figures, range: &History, earlier: &History) -> String {
+    let covers_day = range.end.since(range.start).saturating_add(range.step) >= Nanos::from_hours(24);
+    if peak.memory_peak_bytes == 0 {
+        "-".to_owned()
+    } else if covers_day && earlier.series.iter().any(|series| series.key == *key) {
+        format!("cpu = {}, memory = {}", peak.suggested_cpu_mhz(), peak.suggested_memory_mb())
+    } else {
+        "needs a day".to_owned()
+    }
+}
+
+fn view(current: Option<&History>, range: &History, earlier: &History) -> View {
     let (idle, mut all) = (Figures::default(), BTreeMap::new());
     all.extend(range.series.iter().map(|series| (&series.key, (if current.is_some() { &idle } else { &series.total }, &series.total))));
     for series in current.iter().flat_map(|current| &current.series) {
@@ -52,7 +71,7 @@ fn view(current: Option<&History>, range: &History) -> View {
     let gaps = range.gaps.iter().take(MAX_LISTED_GAPS).map(|gap| format!("{} lacks data {}", gap.node_name, span(gap.start.0, gap.end.0)));
     let more = (range.gaps.len() > MAX_LISTED_GAPS).then(|| format!("and {} more", range.gaps.len() - MAX_LISTED_GAPS));
     View::line(heading)
-        .then(tasks(rows(SeriesKind::Task)).titled_if_any("Tasks (per instance; mean / peak / reserved)"))
+        .then(tasks(rows(SeriesKind::Task), range, earlier).titled_if_any("Tasks (per instance; mean / peak / reserved)"))
         .then(sites(rows(SeriesKind::Site)).titled_if_any("Sites"))
         .then(nodes(rows(SeriesKind::Node), &rows(SeriesKind::Disk)).titled_if_any("Nodes (mean / peak / total)"))
         .then(gaps.chain(more).map(View::line).collect::<View>().titled_if_any("Gaps").when(current.is_none()))
@@ -73,15 +92,12 @@ fn usage(mean: &Figures, peak: &Figures) -> [String; 2] {
     ]
 }
 
-fn tasks(mut rows: Vec<Row<'_>>) -> View {
+fn tasks(mut rows: Vec<Row<'_>>, range: &History, earlier: &History) -> View {
     rows.sort_by_key(|(_, mean, peak)| std::cmp::Reverse((mean.memory_bytes, peak.memory_peak_bytes)));
     table(["Job", "Task", "CPU MHz", "Memory MiB", "Throttled", "Restarts", "OOM Kills", "Suggested"], rows, |(key, mean, peak)| {
         let task = if key.group == key.name || key.job_id == *key.group { key.name.clone() } else { format!("{}.{}", key.group, key.name) };
         let ([cpu, memory], throttled) = (usage(mean, peak), (peak.throttled_ms as f64 / peak.millis.max(1) as f64).min(1.0) * 100.0);
-        let suggested = match peak.memory_peak_bytes {
-            0 => "-".to_owned(),
-            _ => format!("cpu = {}, memory = {}", peak.suggested_cpu_mhz(), peak.suggested_memory_mb()),
-        };
+        let suggested = suggestion(key, peak, range, earlier);
         row![
             in_namespace(key, key.job_id.as_str()),
             task,
@@ -112,4 +128,19 @@ fn nodes(rows: Vec<Row<'_>>, disks: &[Row<'_>]) -> View {
         let [cpu, memory] = usage(mean, peak);
         row![key.node_name, cpu, memory, own.collect::<Vec<_>>().join(", ")]
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_needs_an_old_task_and_a_long_range() {
+        let peak = Figures { memory_peak_bytes: 64 << 20, ..Figures::default() };
+        let suggest = |hours, earlier| {
+            let range = History { end: floe_model::Timestamp(Nanos::from_hours(hours).0), ..History::default() };
+            suggestion(&SeriesKey::default(), &peak, &range, &History { series: vec![Default::default(); earlier], ..History::default() })
+        };
+        assert_eq!([suggest(24, 1), suggest(24, 0), suggest(1, 1)], ["cpu = 50, memory = 80", "needs a day", "needs a day"]);
+    }
 }

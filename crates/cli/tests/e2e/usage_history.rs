@@ -32,7 +32,7 @@ fn a_kill_and_a_short_run_outlive_their_jobs_and_their_agent() {
         assert!((19 * MIB..26 * MIB).contains(&short["MemoryPeak"].as_u64().unwrap()), "{short}");
         let top = |arguments: &[&str]| crate::files::floe(world, &server, &[&["top"], arguments].concat());
         let now = top(&[]).ok();
-        assert!(["short@team", "/ 32 / 32", "memory = 64", "n1"].iter().all(|part| now.contains(part)), "{now}");
+        assert!(["short@team", "/ 32 / 32", "needs a day", "n1"].iter().all(|part| now.contains(part)), "{now}");
 
         api.put("/v1/acl/policy/team", &json!({ "Name": "team", "Rules": "namespace \"team\" { capabilities = [\"read-job\"] }" }));
         let token = api.put("/v1/acl/token", &json!({ "Type": "client", "Policies": ["team"] }));
@@ -55,7 +55,7 @@ fn a_kill_and_a_short_run_outlive_their_jobs_and_their_agent() {
         );
         node.start();
         assert_eq!(eventually("the node responds", || total(&api.get(ALL), "hog"))["OOMKills"], 1);
-        assert!(top(&["-since", "14d", "hog"]).ok().contains("memory = 64"));
+        assert!(top(&["-since", "14d", "hog"]).ok().contains("/ 32 / 32"));
         top(&["typo"]).fails(1, &["typo"]);
         let points = api.get("/v1/history?since=1h&kind=node&points=true");
         let before = api.get(&format!("{ALL}&until={}", text(&points["Series"][0]["Points"][0]["Time"])));
