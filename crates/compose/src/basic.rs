@@ -1,4 +1,4 @@
-//! The keys that need [`Input::is_full`]. They can change a job's groups and variable paths, or what it needs from the cluster, and
+//! The keys that need `job convert -full`. They can change a job's groups and variable paths, or what it needs from the cluster, and
 //! scripts around `job convert` depend on those.
 
 use crate::{
@@ -13,7 +13,7 @@ const DEPLOY_KEYS: &[&str] = &["labels", "update_config"];
 
 /// Takes and reports the keys without reading their values.
 pub(crate) fn skip(input: &Input<'_>, fields: &mut Fields, keys: &[&str], out: &mut Conversion) {
-    if !input.is_full {
+    if !input.options.all_keys {
         keys.iter().filter_map(|key| fields.take(key)).for_each(|node| out.skip(&node.path, ADVICE));
     }
 }

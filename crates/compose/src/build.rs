@@ -1,7 +1,7 @@
 //! The `build` key, as options for `docker build` and `podman build`.
 
 use crate::{
-    Conversion, Error, Form,
+    Conversion, Error,
     node::Node,
     project::{Content, Project, label},
 };
@@ -52,7 +52,7 @@ impl Build {
             ..Self::default()
         };
         // Compose builds the images of job files, so the other keys stay with it.
-        if project.input.form == Form::JobFiles {
+        if !project.input.options.builds_images {
             return Ok(build);
         }
         build.dockerfile = fields.string("dockerfile_inline")?;

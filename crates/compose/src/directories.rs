@@ -3,7 +3,7 @@
 //! In a release, nested paths share the volume of the outermost one. A volume that exists keeps its paths, so that changing a mount moves no data.
 
 use crate::{
-    Entry, Form,
+    Entry,
     mount::{Mount, Origin},
     project::{Content, Project, label},
 };
@@ -90,7 +90,7 @@ impl Project<'_> {
             };
         let roots: Vec<(&str, &str)> = above.filter_map(|root| Some((root, below(path, root)?))).collect();
         let existing = roots.iter().flat_map(|(root, rest)| candidates(root, rest)).find(|location| location.exists);
-        if self.input.form == Form::JobFiles {
+        if !self.input.options.copies_files {
             // Unless a release has made a volume, the name follows from the path alone, so it is the same without a cluster.
             let [_, plain] = candidates(path, "");
             return existing.filter(|location| location.has_record).unwrap_or(plain);

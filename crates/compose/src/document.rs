@@ -1,7 +1,7 @@
 //! Interpolates and merges the Compose files with compose-lens.
 
 use crate::{
-    Conversion, Error, Form, Input,
+    Conversion, Error, Input,
     dotenv::Environment,
     imports,
     node::{Node, Text, Value, child_path},
@@ -41,7 +41,7 @@ pub(crate) fn load(
             let path = plain.path_at(diagnostic.labels().first().map_or(0, |label| label.span().start()));
             match diagnostic.severity() {
                 Severity::Error => return Err(Error::new(path, diagnostic.message())),
-                _ if diagnostic.code() == compose_lens::interpolation::UNSET_VARIABLE && input.form == Form::Release => {
+                _ if diagnostic.code() == compose_lens::interpolation::UNSET_VARIABLE && input.options.is_strict => {
                     out.refuse(path, format!("{}; set it in .env, where it may be empty", diagnostic.message()));
                 }
                 _ => out.note(path, diagnostic.message()),

@@ -1,8 +1,8 @@
 //! Converts a Docker Compose project to jobs.
 //!
 //! Conversion takes the keys that it understands out of the document and reports the rest, so no key is dropped silently. Secret values go
-//! into [`Variable`]s and never into a job. The caller converts once to learn what the project needs, gathers those [`Facts`], and converts
-//! again.
+//! into [`Variable`]s and never into a job. The caller loads the project once, converts it to learn what it needs, gathers those
+//! [`Facts`], and converts it again.
 
 #![forbid(unsafe_code)]
 
@@ -16,6 +16,7 @@ mod hcl;
 mod imports;
 mod mount;
 mod node;
+mod options;
 mod outline;
 mod project;
 mod routes;
@@ -27,7 +28,8 @@ pub use build::Build;
 pub use directories::FileCopy;
 pub use extension::app_name;
 use floe_model::{StringMap, container::image_details::ImageDetails};
-pub use project::{convert, variable};
+pub use options::Options;
+pub use project::{Loaded, convert, load, variable};
 pub use secret::split_version;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,28 +59,9 @@ pub struct Input<'a> {
     /// The files that the project refers to.
     pub files: &'a dyn Files,
     /// What the jobs are for.
-    pub form: Form,
-    /// Whether to carry over routes, shared networks and the other keys of `job convert -full`. A release always does.
-    pub is_full: bool,
+    pub options: Options,
     /// What is known of the cluster.
     pub facts: &'a Facts,
-}
-
-impl Input<'_> {
-    /// Whether the jobs must also run without [`Facts::supports_compose`].
-    fn is_portable(&self) -> bool {
-        self.form == Form::JobFiles && !self.facts.supports_compose
-    }
-}
-
-/// What the jobs are for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Form {
-    /// Files that the user keeps: one job with a group for each service, and a batch job for each one-shot service.
-    #[default]
-    JobFiles,
-    /// A release: a job for each service, with pinned images and numbered secrets, so that a rollback restores both.
-    Release,
 }
 
 /// What conversion cannot read from the project. It does not implement `Debug`, because it has secrets.
@@ -92,8 +75,6 @@ pub struct Facts {
     pub variables: BTreeMap<String, StringMap>,
     /// Whether ingress reaches the ports behind a password or allow-list on the loopback address.
     pub guards_on_loopback: bool,
-    /// Whether the cluster is known to run the `compose` block and loopback ports. A release requires them.
-    pub supports_compose: bool,
 }
 
 /// A file's text, and its name for messages.
@@ -152,7 +133,7 @@ pub struct Conversion {
     pub copies: Vec<FileCopy>,
     /// The jobs of the services whose profiles are not enabled.
     pub disabled: Vec<String>,
-    form: Form,
+    options: Options,
     /// The variables that the jobs read.
     pub variables: Vec<Variable>,
     /// The images that must be built and pushed.
@@ -235,7 +216,7 @@ impl Conversion {
 
     /// Names a setting of the node. For a release, the caller looks at the node instead.
     fn needs(&mut self, path: &str, text: impl Into<String>) {
-        if self.form == Form::JobFiles {
+        if !self.options.checks_node {
             self.note(path, text);
         }
     }

@@ -1,7 +1,7 @@
 //! Reads what a service mounts. All services are read before any is converted, because they share directories and volumes.
 
 use crate::{
-    Conversion, Error, Form, Input,
+    Conversion, Error, Input,
     directories::{below, normalize},
     node::{Fields, Node},
     project::{Project, Share},
@@ -46,7 +46,7 @@ impl Origin {
     /// In job files, an absolute path is on the node even if it is inside the project.
     pub(crate) fn of_path(path: &str, input: &Input<'_>) -> Self {
         let path = normalize(path);
-        match below(&path, input.directory).filter(|_| input.form == Form::Release && input.directory != "/") {
+        match below(&path, input.directory).filter(|_| input.options.copies_files && input.directory != "/") {
             Some(inside) => Self::Project(inside.to_owned()),
             None if path.starts_with('/') => Self::Node(path),
             None => Self::Project(path),
@@ -87,7 +87,7 @@ impl Mount {
         let value = |text: &str| Node { path: node.path.clone(), value: crate::node::Value::Text(crate::node::Text::plain(text)) };
         for option in options.split(',').filter(|option| !["", "rw", "nosuid", "nodev", "noexec"].contains(option)) {
             match option.split_once('=') {
-                Some(("size", text)) if out.form == Form::Release || value(text).bytes().is_ok() => size = Some(value(text).bytes()?),
+                Some(("size", text)) if out.options.is_strict || value(text).bytes().is_ok() => size = Some(value(text).bytes()?),
                 Some(("mode", text)) => mode = Some(value(&format!("0{text}")).mode()?),
                 _ => out.skip(&node.path, format!("the option {option}")),
             }
@@ -121,7 +121,7 @@ impl Mount {
         let (mut bind, mut volume, mut tmpfs) = (fields.map("bind")?, fields.map("volume")?, fields.map("tmpfs")?);
         let kind = fields.required("type")?;
         // The data of a converted job is at the root of the volume.
-        let subpath = if project.input.form == Form::Release { volume.string("subpath")? } else { None };
+        let subpath = if project.input.options.copies_files { volume.string("subpath")? } else { None };
         let mut subpath = subpath.map(|path| normalize(&path)).filter(|path| !path.is_empty());
         let mut origin = match kind.as_str() {
             "bind" => Origin::of_path(&fields.required("source")?, project.input),

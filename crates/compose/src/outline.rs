@@ -1,7 +1,7 @@
 //! Takes the keys that relate services to each other: images, mounts, names, dependencies and shared networks.
 
 use crate::{
-    Build, Conversion, Error, Form, Input, basic,
+    Build, Conversion, Error, Input, basic,
     directories::{below, normalize},
     extension,
     mount::{Mount, Origin},
@@ -71,7 +71,7 @@ pub(crate) fn outlines(project: &Project<'_>, services: &mut [Keys], left_out: &
             let build = Build::parse(project, name, fields.clone().string("image")?, node, out)?;
             let is_same =
                 |other: &Build| (&other.local_name, &other.context, &other.options) == (&build.local_name, &build.context, &build.options);
-            if project.input.form == Form::JobFiles || !out.builds.iter().any(is_same) {
+            if !project.input.options.builds_images || !out.builds.iter().any(is_same) {
                 out.builds.push(build);
             }
         }
@@ -101,7 +101,7 @@ pub(crate) fn outlines(project: &Project<'_>, services: &mut [Keys], left_out: &
         }
         outline.is_one_shot =
             !shared.contains(&outline.group) && (is_awaited("complete") || (outline.is_one_shot && !is_awaited("healthy")));
-        let has_own_job = outline.is_one_shot || project.input.form == Form::Release;
+        let has_own_job = outline.is_one_shot || project.input.options.job_per_service;
         outline.job = if has_own_job { format!("{}-{}", project.name, outline.group) } else { project.name.clone() };
     }
     Ok(all)
@@ -124,8 +124,9 @@ impl Outline {
         outline.take_names(project, name, fields, out)?;
         outline.dependencies = fields.pairs("depends_on")?.into_iter().map(|entry| dependency(entry, out)).collect::<Result<_, _>>()?;
         let serves = ["ports", "expose", "healthcheck"].iter().any(|key| fields.has(key));
-        outline.is_one_shot =
-            project.input.form == Form::JobFiles && !serves && matches!(fields.clone().string("restart")?.as_deref(), Some("no" | "false"));
+        outline.is_one_shot = !project.input.options.job_per_service
+            && !serves
+            && matches!(fields.clone().string("restart")?.as_deref(), Some("no" | "false"));
         Ok(outline)
     }
 
@@ -154,7 +155,7 @@ impl Outline {
         }
         let mut names = BTreeSet::new();
         for mount in self.mounts.iter_mut().filter(|mount| matches!(mount.origin, Origin::Anonymous)) {
-            if !names.insert(label(&mount.target)) && project.input.form == Form::Release {
+            if !names.insert(label(&mount.target)) && project.input.options.is_strict {
                 return Err(Error::new(
                     &mount.path,
                     format!("{} would get the same volume as a similar path; mount a named volume there", mount.target),
@@ -162,7 +163,7 @@ impl Outline {
             }
             let name = name_of(&mount.target);
             mount.origin = match existing(&mount.target) {
-                [true, false] if self.count > 1 && project.input.form == Form::Release => {
+                [true, false] if self.count > 1 && project.input.options.is_strict => {
                     let reason = format!(
                         "replicas would start without the data of volume {name}; mount a volume at {}, or stop the job and delete that one",
                         mount.target
@@ -170,7 +171,7 @@ impl Outline {
                     return Err(Error::new(&mount.path, reason));
                 }
                 [_, false] if self.count <= 1 => Origin::Volume(name),
-                [_, false] if !project.input.is_full => Origin::Anonymous,
+                [_, false] if !project.input.options.all_keys => Origin::Anonymous,
                 _ => Origin::PerReplica(name),
             };
         }

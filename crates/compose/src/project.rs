@@ -1,7 +1,7 @@
 //! Converts the project as a whole: its name, what it declares, the services that are enabled, and the jobs.
 
 use crate::{
-    Conversion, Error, Form, Input, JobFile, Source, basic, document,
+    Conversion, Error, Input, JobFile, Note, Source, basic, document,
     dotenv::Environment,
     extension::{self, Extension},
     hcl::{Block, string},
@@ -45,12 +45,22 @@ pub(crate) enum Content {
     External,
 }
 
-/// Converts a Compose project.
+/// A project's files, parsed, interpolated and merged.
+#[derive(Clone)]
+pub struct Loaded {
+    root: Fields,
+    environment: Environment,
+    name: String,
+    skipped: Vec<Note>,
+    notes: Vec<Note>,
+}
+
+/// Reads a project, which depends neither on its node nor on the facts. The result serves either a release or all kinds of job files.
 ///
 /// # Errors
-/// If the project is not valid.
-pub fn convert(input: &Input<'_>) -> Result<Conversion, Error> {
-    let mut out = Conversion { form: input.form, ..Conversion::default() };
+/// If a file is not valid.
+pub fn load(input: &Input<'_>) -> Result<Loaded, Error> {
+    let mut out = Conversion { options: input.options, ..Conversion::default() };
     let mut environment = environment(input.env_files, input.environment, &mut out)?;
     let given = input.name.map(str::to_owned).or_else(|| environment.0.get("COMPOSE_PROJECT_NAME").map(|name| name.value.clone()));
     let name = |own: Option<&str>| {
@@ -59,6 +69,16 @@ pub fn convert(input: &Input<'_>) -> Result<Conversion, Error> {
         )
     };
     let root = document::load(input, &mut environment, name, &mut out)?.fields()?;
+    Ok(Loaded { root, environment, name: out.project, skipped: out.skipped, notes: out.notes })
+}
+
+/// Converts a Compose project.
+///
+/// # Errors
+/// If the project is not valid.
+pub fn convert(input: &Input<'_>, loaded: &Loaded) -> Result<Conversion, Error> {
+    let Loaded { root, environment, name, skipped, notes } = loaded.clone();
+    let mut out = Conversion { options: input.options, project: name, skipped, notes, ..Conversion::default() };
     match convert_document(input, root, environment, &mut out) {
         // An unset variable is the cause of whatever is wrong with its key.
         Err(error) => Err(out
@@ -98,7 +118,7 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
     }
     for mut keys in enabled {
         let is_skipped = keys.extension.flag("skip")?;
-        if !input.is_full || (!is_skipped && !proxies.add(&project, &keys)?) {
+        if !input.options.all_keys || (!is_skipped && !proxies.add(&project, &keys)?) {
             services.push(keys);
             continue;
         }
@@ -120,7 +140,7 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
     }
     add_jobs(&project, services, out)?;
     out.skip_rest(root);
-    if input.is_portable() {
+    if !input.options.compose_block {
         out.skip(
             "services",
             format!("Docker's resolver address, names per network, and exit code 0 as a success; {}", crate::UPGRADE_ADVICE),
@@ -151,7 +171,7 @@ impl Project<'_> {
 
     /// The reference for a job. Job files keep the tag, which is the user's to change.
     pub(crate) fn pinned(&self, image: &str) -> String {
-        self.input.facts.images.get(image).filter(|_| self.input.form == Form::Release).map_or(image, |details| &details.image).to_owned()
+        self.input.facts.images.get(image).filter(|_| self.input.options.pins_images).map_or(image, |details| &details.image).to_owned()
     }
 }
 
@@ -220,7 +240,7 @@ fn enabled_services(
                 out.skipped.retain(|note| !below_key(&note.path, &fields.path));
                 out.skip(&fields.path, format!("add -profile {profile} to include it"));
                 out.disabled.push(format!("{}-{}", out.project, task_name(&name)));
-                if input.is_full {
+                if input.options.all_keys {
                     disabled.push(Keys::new(input, name, fields, out)?);
                 }
             }
@@ -272,7 +292,7 @@ fn volumes(declared: Fields, input: &Input<'_>, out: &mut Conversion) -> Result<
         let origin = if let Some(driver) = fields.take("driver").filter(|driver| driver.str() != Ok("local")) {
             out.refuse(&driver.path, "the volume would be a directory on the node; for other storage, a job file can use a CSI volume");
             None
-        } else if input.form == Form::Release
+        } else if input.options.copies_files
             && options.clone().string("o")?.is_some_and(|list| list.split(',').any(|option| ["bind", "rbind"].contains(&option)))
         {
             Some(Origin::of_path(&options.required("device")?, input))
@@ -312,7 +332,7 @@ fn contents(declared: Fields, environment: &Environment, out: &mut Conversion) -
         let inline = fields.parse("content", |node| node.text().cloned())?;
         let variable = fields.string("environment")?;
         let text = inline.or(variable.as_ref().and_then(|name| environment.0.get(name).cloned()));
-        if let Some(name) = variable.filter(|_| text.is_none() && out.form == Form::Release) {
+        if let Some(name) = variable.filter(|_| text.is_none() && out.options.is_strict) {
             out.refuse(&fields.path, format!("the variable {name} is not set"));
         }
         // These name the object in Docker. A value that the project lacks has to be supplied either way.
@@ -329,7 +349,7 @@ fn job_text(id: &str, is_batch: bool, groups: Vec<Block>, out: &Conversion) -> R
     if is_batch {
         job.set("type", string("batch"));
     }
-    if out.node.is_some() || (out.needs_node && out.form == Form::JobFiles) {
+    if out.node.is_some() || (out.needs_node && !out.options.checks_node) {
         let description = string("The node that runs the project; floe node status lists the names");
         let mut variable = Block::labelled("variable", "node").with("type", "string").with("description", description);
         out.node.iter().for_each(|node| variable.set("default", string(node)));

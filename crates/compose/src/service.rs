@@ -141,7 +141,7 @@ impl<'a> Service<'a> {
 
     fn finish(self, resources: Block) -> Block {
         let Self { mut config, mut task, out, .. } = self;
-        if !self.project.input.is_portable() {
+        if self.project.input.options.compose_block {
             config.push(self.compose);
         }
         task.push(config);

@@ -3,17 +3,19 @@
 //! Each mode lists what differs from the one before. The first two are plain `job convert`, on whose jobs released scripts depend.
 #![allow(clippy::unwrap_used)]
 
-use floe_compose::{Conversion, Entry, Facts, Files, Form, Input, Item, Source};
+use floe_compose::{Conversion, Entry, Facts, Files, Input, Item, Options, Source};
 use floe_model::container::image_details::ImageDetails;
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
-const MODES: [(&str, Form, bool, bool); 5] = [
-    ("job convert, for an older cluster", Form::JobFiles, false, false),
-    ("job convert", Form::JobFiles, false, true),
-    ("job convert -full, for an older cluster", Form::JobFiles, true, false),
-    ("job convert -full", Form::JobFiles, true, true),
-    ("deploy", Form::Release, true, true),
-];
+fn modes() -> [(&'static str, Options); 5] {
+    [
+        ("job convert, for an older cluster", Options::job_files(false, false)),
+        ("job convert", Options::job_files(false, true)),
+        ("job convert -full, for an older cluster", Options::job_files(true, false)),
+        ("job convert -full", Options::job_files(true, true)),
+        ("deploy", Options::RELEASE),
+    ]
+}
 
 struct Directory(PathBuf);
 
@@ -29,7 +31,7 @@ impl Files for Directory {
     }
 }
 
-fn convert(directory: &Directory, form: Form, is_full: bool, supports_compose: bool) -> Result<Conversion, floe_compose::Error> {
+fn convert(directory: &Directory, options: Options) -> Result<Conversion, floe_compose::Error> {
     let source = |name: &str, text: &str| [Source { name: name.to_owned(), text: text.to_owned(), overrides: None }];
     let input = Input {
         documents: &source("compose.yaml", &fs::read_to_string(directory.0.join("compose.yaml")).unwrap()),
@@ -41,16 +43,16 @@ fn convert(directory: &Directory, form: Form, is_full: bool, supports_compose: b
         profiles: &[],
         node: None,
         files: directory,
-        form,
-        is_full,
+        options,
         facts: &Facts::default(),
     };
     let details = |name: String| {
         let volumes = Vec::from_iter(name.starts_with("postgres").then(|| "/var/lib/postgresql/data".to_owned()));
         (name.clone(), ImageDetails { image: format!("{name}@DIGEST"), ports: vec![8000], volumes, ..ImageDetails::default() })
     };
-    let images = floe_compose::convert(&input)?.images.into_keys().map(details).collect();
-    floe_compose::convert(&Input { facts: &Facts { images, supports_compose, ..Facts::default() }, ..input })
+    let loaded = floe_compose::load(&input)?;
+    let images = floe_compose::convert(&input, &loaded)?.images.into_keys().map(details).collect();
+    floe_compose::convert(&Input { facts: &Facts { images, ..Facts::default() }, ..input }, &loaded)
 }
 
 /// One line for each block or attribute of a job, group or task, after the name of its group or task.
@@ -100,9 +102,8 @@ fn check(parent: &str, name: &str) {
     let directory = Directory(root.join(parent).join(name));
     let mut text = String::new();
     let mut before = Vec::new();
-    for (title, form, is_full, supports_compose) in MODES {
-        let lines = convert(&directory, form, is_full, supports_compose)
-            .map_or_else(|error| vec![format!("error {error}")], |done| describe(&done));
+    for (title, options) in modes() {
+        let lines = convert(&directory, options).map_or_else(|error| vec![format!("error {error}")], |done| describe(&done));
         text += &format!("# {title}\n");
         text.extend(before.iter().filter(|line| !lines.contains(line)).map(|line| format!("- {}\n", format!("{line:.80}").trim_end())));
         text.extend(lines.iter().filter(|line| !before.contains(*line)).map(|line| format!("+ {line}\n")));

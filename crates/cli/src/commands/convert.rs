@@ -11,7 +11,7 @@ use crate::{
 };
 use anyhow::{Context, anyhow, bail};
 use floe_api::{ApiClient, Rows};
-use floe_compose::{Build, Conversion, Facts, Form, Item, JobFile, Variable};
+use floe_compose::{Build, Conversion, Facts, Item, JobFile, Options, Variable};
 use floe_jobspec::{Format, NoFiles, ParseInput};
 use floe_model::{app::pinned_node, container::compose::COMPOSE_ATTRIBUTE};
 use std::{collections::BTreeMap, fs, path::PathBuf, process::ExitCode, time::Duration};
@@ -34,21 +34,21 @@ job "floe-convert-probe" {
 "#;
 
 pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Result<ExitCode> {
-    let (mut project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
-    project.is_full = args.full;
+    let (project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
+    let mut is_upgraded = false;
     if let Some(app) = &project.app {
         output::warning(&format!("x-floe.app is not carried over: add the line app = {app:?} to each job file"));
     }
-    let draft = project.convert(Form::JobFiles, args.compose.node.as_deref(), &facts)?;
+    let draft = project.convert(Options::job_files(args.full, is_upgraded), args.compose.node.as_deref(), &facts)?;
     let mut node = draft.node.clone();
     match default_node(global, &draft.project).await {
         Ok((client, first, current)) => {
             match check_compose_support(&client, node.as_deref()).await {
-                Ok(()) => facts.supports_compose = true,
+                Ok(()) => is_upgraded = true,
                 Err(error) => output::warning(&format!("the jobs are written for an older cluster: {error:#}")),
             }
             gather(&client, node.as_deref().unwrap_or(&first), &draft, &mut facts).await;
-            if node.is_none() && project.convert(Form::JobFiles, None, &facts)?.needs_node {
+            if node.is_none() && project.convert(Options::job_files(args.full, is_upgraded), None, &facts)?.needs_node {
                 output::line(format!("The project runs on the node {first}; -node chooses another."));
                 node = Some(first);
             }
@@ -63,11 +63,11 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
         }
         Err(error) => output::warning(&format!("the project's images and volumes were not looked up: {error}")),
     }
-    let conversion = project.convert(Form::JobFiles, node.as_deref(), &facts)?;
+    let conversion = project.convert(Options::job_files(args.full, is_upgraded), node.as_deref(), &facts)?;
     project.write(&conversion, args.force)?;
     print_notes("Not carried over", &conversion.skipped);
     print_notes("Notes", &conversion.notes);
-    steps::print(&conversion, &project, (&project.files, &args.compose.env_file), &facts, conversion.needs_node && node.is_none());
+    steps::print(&conversion, &project, (&project.files, &args.compose.env_file), is_upgraded, conversion.needs_node && node.is_none());
     Ok(ExitCode::SUCCESS)
 }
 

@@ -2,7 +2,7 @@
 
 use super::Service;
 use crate::{
-    Error, Form,
+    Error,
     dotenv::Environment,
     hcl::{Block, config_string, list, string},
     node::{Node, Text, Value},
@@ -30,11 +30,11 @@ impl Service<'_> {
         if self.outline.build_context.is_none() {
             let wants_newest = !["", "missing", "if_not_present", "never", "build"].contains(&policy.as_str());
             *self.out.images.entry(image.clone()).or_default() |= wants_newest;
-            if wants_newest && self.project.input.form == Form::JobFiles {
+            if wants_newest && !self.project.input.options.pins_images {
                 self.config.set("force_pull", true);
             }
         }
-        if self.image_details().is_none() && self.project.input.form == Form::JobFiles {
+        if self.image_details().is_none() && !self.project.input.options.pins_images {
             self.out.skip(
                 &format!("{}.image", self.fields.path),
                 "its VOLUME and HEALTHCHECK, because the cluster could not read the image; convert again when it can",
@@ -138,7 +138,7 @@ impl Service<'_> {
         }
         self.fields.parse("shm_size", Node::bytes)?.into_iter().for_each(|bytes| self.config.set("shm_size", bytes));
         // These depend on the node, which only a release checks.
-        if self.project.input.form == Form::Release {
+        if self.project.input.options.checks_node {
             for (key, config_key) in [("runtime", "runtime"), ("cpuset", "cpuset_cpus")] {
                 self.fields.string(key)?.into_iter().for_each(|value| self.config.set(config_key, config_string(&value)));
             }

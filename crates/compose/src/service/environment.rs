@@ -2,7 +2,7 @@
 
 use super::Service;
 use crate::{
-    Error, Form, Input, Item,
+    Error, Input, Item,
     dotenv::Environment,
     hcl,
     imports::{read_env, require_env},
@@ -24,7 +24,7 @@ impl Service<'_> {
             if node.is_null() {
                 variables.0.remove(&name);
                 variables.inherit(&name, &self.project.environment);
-                if self.project.input.form == Form::Release && is_secret_name(&name) && !variables.0.contains_key(&name) {
+                if self.project.input.options.is_strict && is_secret_name(&name) && !variables.0.contains_key(&name) {
                     self.out
                         .note(&node.path, format!("{name} is set neither in .env nor in your environment, so the service runs without it"));
                 }
@@ -62,10 +62,10 @@ impl Service<'_> {
         } else {
             (node.str()?.to_owned(), true, false)
         };
-        let Input { files, stage, form, .. } = *self.project.input;
+        let Input { files, stage, options, .. } = *self.project.input;
         let source = if is_required { Some(require_env(files, stage, &name, &place)?) } else { read_env(files, stage, &name, &place)? };
         let Some(source) = source else {
-            if form == Form::Release {
+            if options.is_strict {
                 self.out.note(&place, format!("{name} does not exist, so the service gets none of its variables"));
             }
             return Ok(());
@@ -98,7 +98,9 @@ impl Service<'_> {
             key.push('_');
         }
         // A new value gets a new key. That changes the job, and leaves the old value to the running version.
-        if let (Form::Release, Item::Value(value)) = (self.project.input.form, &item) {
+        if self.project.input.options.stores_secrets
+            && let Item::Value(value) = &item
+        {
             let stored = self.project.input.facts.variables.get(&self.variable.path).into_iter().flatten();
             let versions = stored.filter_map(|(own, old)| Some((old == value, split_version(own).filter(|(name, _)| *name == key)?.1)));
             key = format!("{key}_v{}", versions.max().map_or(1, |(is_same, number)| number.saturating_add(u32::from(!is_same))));

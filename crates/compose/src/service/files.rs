@@ -2,7 +2,7 @@
 
 use super::{Service, mounts::rendered};
 use crate::{
-    Entry, Error, Form, Item,
+    Entry, Error, Item,
     hcl::{Block, long_string, string},
     node::{Fields, Node},
     project::Content,
@@ -82,15 +82,12 @@ impl Service<'_> {
     }
 
     fn secret_file(&mut self, path: &str, place: &str) -> Option<Item> {
-        match self.project.input.form {
-            Form::JobFiles => Some(Item::File(path.to_owned())),
-            Form::Release => {
-                let input = self.project.input;
-                let staged =
-                    input.stage.map(|stage| format!("{path}.{stage}")).filter(|own| !matches!(input.files.read(own), Ok(Entry::Missing)));
-                self.text_file(staged.as_deref().unwrap_or(path), place).map(|file| Item::Value(file.text))
-            }
+        let input = self.project.input;
+        if !input.options.stores_secrets {
+            return Some(Item::File(path.to_owned()));
         }
+        let staged = input.stage.map(|stage| format!("{path}.{stage}")).filter(|own| !matches!(input.files.read(own), Ok(Entry::Missing)));
+        self.text_file(staged.as_deref().unwrap_or(path), place).map(|file| Item::Value(file.text))
     }
 
     fn text_file(&mut self, path: &str, place: &str) -> Option<File> {
@@ -104,9 +101,12 @@ impl Service<'_> {
 
     /// Whether a mounted file becomes a template. In a release only a small secret does, which its variable keeps encrypted.
     pub(super) fn suits_template(&self, path: &str, entry: Entry, is_read_only: bool) -> bool {
-        File::new(path, entry).is_some_and(|file| match self.project.input.form {
-            Form::JobFiles => is_read_only || !file.text.is_empty(),
-            Form::Release => is_read_only && file.is_secret() && file.text.len() <= MAX_SECRET_BYTES,
+        File::new(path, entry).is_some_and(|file| {
+            if self.project.input.options.copies_files {
+                is_read_only && file.is_secret() && file.text.len() <= MAX_SECRET_BYTES
+            } else {
+                is_read_only || !file.text.is_empty()
+            }
         })
     }
 
@@ -147,11 +147,14 @@ impl Service<'_> {
 
     fn add_file(&mut self, file: &File, destination: &str, ownership: &Ownership) {
         let ownership = Ownership { mode: ownership.mode.or(file.is_executable.then_some(0o755)), ..*ownership };
-        let is_release = self.project.input.form == Form::Release;
-        let template = if file.is_inside && !file.is_secret() && !is_release {
+        let options = self.project.input.options;
+        let template = if file.is_inside && !file.is_secret() && !options.copies_files {
             literal(&file.text, format!("file({})", string(file.path.trim_start_matches("./"))))
         } else if file.is_secret() || secret::has_credentials(&file.text) {
-            self.item_template(file.name(), if is_release { Item::Value(file.text.clone()) } else { Item::File(file.path.clone()) })
+            self.item_template(
+                file.name(),
+                if options.stores_secrets { Item::Value(file.text.clone()) } else { Item::File(file.path.clone()) },
+            )
         } else {
             literal(&file.text, long_string(&file.text))
         };

@@ -94,8 +94,12 @@ impl Service<'_> {
 
     pub(super) fn restart(&mut self) -> Result<(), Error> {
         // The number of restarts, and whether exit code 0 is final.
-        let (mut limit, mut may_exit) = ((self.project.input.is_full || self.outline.is_one_shot).then_some(0), true);
-        if self.project.input.is_full && !self.fields.has("restart") && !self.deploy.has("restart_policy") && !self.outline.is_one_shot {
+        let (mut limit, mut may_exit) = ((self.project.input.options.all_keys || self.outline.is_one_shot).then_some(0), true);
+        if self.project.input.options.all_keys
+            && !self.fields.has("restart")
+            && !self.deploy.has("restart_policy")
+            && !self.outline.is_one_shot
+        {
             self.out.note(&self.fields.path, "it has no restart key, so it stays stopped after a crash");
         }
         if let Some(node) = self.fields.take("restart") {
@@ -134,7 +138,7 @@ impl Service<'_> {
             return Ok(());
         }
         self.group.block.push(restart);
-        if self.project.input.is_full && may_exit && !self.outline.is_one_shot && self.group.ports.is_empty() {
+        if self.project.input.options.all_keys && may_exit && !self.outline.is_one_shot && self.group.ports.is_empty() {
             self.group
                 .block
                 .push(Block::new("disconnect").with("replace", false).comment("A replacement would run a finished service again."));
@@ -148,7 +152,7 @@ impl Service<'_> {
 
 /// As in Compose, the old container stops before the new one starts, if it can hand over its address.
 pub(super) fn with_update_defaults(input: &Input<'_>, mut update: Block, start_period: Nanos) -> Block {
-    if !input.is_portable() {
+    if input.options.compose_block {
         update = update.with("order", string("stop_first")).with("min_healthy_time", string("3s"));
     }
     let deadline = |times: i64| string(&Nanos(start_period.0.saturating_add(times * HEALTHY_DEADLINE.0)).to_string());

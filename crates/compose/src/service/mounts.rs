@@ -2,7 +2,7 @@
 
 use super::{Service, files::Ownership};
 use crate::{
-    Entry, Form,
+    Entry,
     directories::{below, join},
     hcl::{Block, config_string, string},
     mount::{Mount, Origin},
@@ -102,8 +102,9 @@ impl Service<'_> {
 
     /// The node creates the missing sources of `created`, which are entries of `volumes`.
     fn host_path(&mut self, mount: &Mount, path: &str, created: &mut Vec<String>) {
-        if mount.is_engine_socket() && (self.project.input.form == Form::Release || path.ends_with("/docker.sock")) {
-            let advice = if self.project.input.is_full { "; remove the mount, or leave the service out with x-floe.skip" } else { "" };
+        if mount.is_engine_socket() && (self.project.input.options.is_strict || path.ends_with("/docker.sock")) {
+            let advice =
+                if self.project.input.options.all_keys { "; remove the mount, or leave the service out with x-floe.skip" } else { "" };
             return self.out.refuse(&mount.path, format!("nodes run no Docker daemon{advice}"));
         }
         if ["/etc/localtime", "/etc/timezone"].contains(&path) {
@@ -125,7 +126,7 @@ impl Service<'_> {
     /// Converts a bind mount of a path beside the Compose file. The node does not have that path.
     fn project_path(&mut self, mount: &Mount, path: &str) {
         let (project, location) = (self.project, self.project.locate(path));
-        if project.input.form == Form::JobFiles && !location.has_record {
+        if !project.input.options.copies_files && !location.has_record {
             return self.without_copy(mount, path, &location.volume);
         }
         let is_shared = project.overlapping(path).count() > 1 && project.overlapping(path).any(|(_, other)| !other.is_read_only);
@@ -222,7 +223,7 @@ impl Service<'_> {
 
     /// Handles a path that templates or the image provide, which keeps a job file self-contained. Returns false for any other.
     fn without_volume(&mut self, mount: &Mount, path: &str, entry: Entry) -> bool {
-        let is_directory = self.project.input.form == Form::JobFiles && matches!(entry, Entry::Directory(_));
+        let is_directory = !self.project.input.options.copies_files && matches!(entry, Entry::Directory(_));
         let is_config = mount.is_read_only || CONFIG_TARGETS.iter().any(|prefix| mount.target.starts_with(prefix));
         let source = if self.suits_template(path, entry, mount.is_read_only) {
             self.file_template(path, &mount.path, &Ownership::default())

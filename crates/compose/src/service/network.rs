@@ -2,7 +2,7 @@
 
 use super::Service;
 use crate::{
-    Error, Form,
+    Error,
     hcl::{Block, config_string, list, string},
     node::Node,
     project::label,
@@ -86,7 +86,7 @@ impl Service<'_> {
     fn route(&mut self, route: &Route, lowest: Option<u16>) -> Option<Block> {
         let Some(target) = route.port.or(lowest) else {
             let reason = "the route needs a port, because neither the service nor its image is known to expose one";
-            if self.image_details().is_some() || self.project.input.form == Form::JobFiles {
+            if self.image_details().is_some() || !self.project.input.options.pins_images {
                 self.out.refuse(&route.place, reason);
             }
             return None;
@@ -113,7 +113,7 @@ impl Service<'_> {
             let names = self.outline.names.iter().flat_map(|(network, names)| names.iter().map(move |name| format!("{network}/{name}")));
             self.compose.set("names", list(names.map(|name| config_string(&name))));
         }
-        if self.project.input.form == Form::JobFiles {
+        if !self.project.input.options.job_per_service {
             let (domain, tags) =
                 (label(&self.project.name), self.outline.names.values().flatten().collect::<std::collections::BTreeSet<_>>());
             searches.insert(0, format!("{domain}.service.consul"));
@@ -167,8 +167,9 @@ impl Service<'_> {
             self.out.skip(&path, "a port cannot be published on ::1; use 127.0.0.1");
             return Ok(first);
         }
-        if address.is_some_and(|ip| ip.is_loopback()) && (self.project.input.is_portable() || !self.project.input.is_full) {
-            let advice = if self.project.input.is_full { crate::UPGRADE_ADVICE } else { crate::basic::ADVICE };
+        if address.is_some_and(|ip| ip.is_loopback()) && (!self.project.input.options.compose_block || !self.project.input.options.all_keys)
+        {
+            let advice = if self.project.input.options.all_keys { crate::UPGRADE_ADVICE } else { crate::basic::ADVICE };
             self.out.skip(&path, format!("a port on the loopback address; {advice}"));
             return Ok(first);
         }

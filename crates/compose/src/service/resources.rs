@@ -2,7 +2,7 @@
 
 use super::Service;
 use crate::{
-    Error, Form,
+    Error,
     hcl::Block,
     node::{Fields, Node, thousandths},
 };
@@ -24,12 +24,13 @@ impl Service<'_> {
         let limit_mhz = cpu_limit.as_ref().map(megahertz).transpose()?.filter(|mhz| *mhz > 0);
         limit_mhz.into_iter().for_each(|mhz| self.compose.set("millicores", mhz * 1000 / MHZ_PER_CORE));
         for request in [reservations.list("devices"), self.fields.list("gpus")].concat() {
-            match self.project.input.form {
-                Form::Release => block.push(self.gpus(request)?),
-                Form::JobFiles => self.out.skip(&request.path, "add a device block to the task's resources"),
+            if self.project.input.options.checks_node {
+                block.push(self.gpus(request)?);
+            } else {
+                self.out.skip(&request.path, "add a device block to the task's resources");
             }
         }
-        if let Some(mhz) = limit_mhz.filter(|_| self.project.input.is_portable()) {
+        if let Some(mhz) = limit_mhz.filter(|_| !self.project.input.options.compose_block) {
             block.set("cpu", mhz);
             self.config.set("cpu_hard_limit", true);
         } else if let Some(mhz) = reservations.parse("cpus", megahertz)?.filter(|mhz| *mhz > 0) {

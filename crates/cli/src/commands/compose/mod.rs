@@ -23,7 +23,7 @@ use crate::{
 };
 use anyhow::{anyhow, ensure};
 use floe_api::{ApiClient, releases::ReleaseRequest};
-use floe_compose::{Conversion, Facts, Form};
+use floe_compose::{Conversion, Facts, Options};
 use floe_jobspec::{Format, JobFileError, NoFiles, ParseInput};
 use floe_model::{
     Job, JobId,
@@ -40,7 +40,7 @@ pub(super) fn is_project(path: &Path) -> bool {
 /// The name of the working directory's project; `None` if there is none, or it cannot be read.
 pub(super) fn current_app() -> Option<String> {
     let project = Project::read(&[], None, &Default::default(), None).ok()?;
-    project.convert(Form::Release, None, &Facts::default()).ok().map(|conversion| conversion.project)
+    project.convert(Options::RELEASE, None, &Facts::default()).ok().map(|conversion| conversion.project)
 }
 
 pub(super) struct Prepared {
@@ -78,10 +78,10 @@ pub(super) async fn prepare(
         args.system.is_some() || args.build_host.is_some() || !args.variables.vars.is_empty() || !args.variables.var_file.is_empty();
     ensure!(!has_job_flags, "-var, -var-file, -system and -build-host are for job files; a Compose project has .env and DOCKER_HOST");
     let mut facts = Facts::default();
-    let app = project.convert(Form::Release, None, &facts)?.project;
+    let app = project.convert(Options::RELEASE, None, &facts)?.project;
     let running = Running::read(client, &app).await?;
     facts.volumes = running.volume_names(client, args.from.as_deref()).await?;
-    let draft = project.convert(Form::Release, args.compose.node.as_deref(), &facts)?;
+    let draft = project.convert(Options::RELEASE, args.compose.node.as_deref(), &facts)?;
     report::refuse(&draft, Vec::new())?;
     let jobs = parse(&draft, project, stage)?;
     running.check(client, &jobs, args.prune).await?;
@@ -92,7 +92,7 @@ pub(super) async fn prepare(
     // Images are looked up in a namespace, so a new one is created on the strength of the draft. A plan borrows another.
     let mut lookup = client.clone();
     if (stage.is_some() || project.app.is_some()) && !scope::namespace_exists(client).await? {
-        let jobs = parse(&project.convert(Form::Release, Some(&target.name), &facts)?, project, stage)?;
+        let jobs = parse(&project.convert(Options::RELEASE, Some(&target.name), &facts)?, project, stage)?;
         scope::prepare(global, client, &ReleaseRequest { app: app.clone(), jobs, ..Default::default() }, query, args.dry_run).await?;
         if args.dry_run {
             lookup = client.in_namespace(if stage.is_some() { &app } else { floe_model::ids::DEFAULT_NAMESPACE });
@@ -104,8 +104,8 @@ pub(super) async fn prepare(
     let local = images::Images { client: &lookup, project, target: &target, running: &running, pull: args.pull }
         .gather(&draft, &selected, &mut facts)
         .await?;
-    let stored = secrets::read(client, &project.convert(Form::Release, None, &facts)?, &mut facts).await?;
-    let conversion = project.convert(Form::Release, Some(&target.name), &facts)?;
+    let stored = secrets::read(client, &project.convert(Options::RELEASE, None, &facts)?, &mut facts).await?;
+    let conversion = project.convert(Options::RELEASE, Some(&target.name), &facts)?;
     let mut jobs = parse(&conversion, project, stage)?;
     report::refuse(
         &conversion,

@@ -6,12 +6,13 @@ use crate::{
     output,
 };
 use anyhow::Context;
-use floe_compose::{Conversion, Entry, Facts, Files, Form, Input, MAX_FILE_BYTES, Source};
+use floe_compose::{Conversion, Entry, Facts, Files, Input, Loaded, MAX_FILE_BYTES, Options, Source};
 use std::{
     collections::BTreeMap,
     fs, io,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
+    sync::OnceLock,
 };
 
 /// The names that Compose looks for, in its order.
@@ -31,8 +32,8 @@ pub(in crate::commands) struct Project {
     pub(in crate::commands) app: Option<String>,
     profiles: Vec<String>,
     stage: Option<String>,
-    /// Whether job files get all the keys that a release gets.
-    pub(in crate::commands) is_full: bool,
+    /// Set by the first conversion.
+    loaded: OnceLock<Loaded>,
 }
 
 pub(in crate::commands) fn default_file(dir: &Path) -> Option<PathBuf> {
@@ -87,17 +88,22 @@ impl Project {
             app,
             profiles: args.profile.clone(),
             stage: stage.map(str::to_owned),
-            is_full: true,
+            loaded: OnceLock::new(),
         })
     }
 
     /// The project as a plain `floe deploy` reads it.
     pub(super) fn without_stage(&self) -> anyhow::Result<Self> {
-        Ok(Self { stage: None, env_files: read_env_files(&self.path, &[], None)?, ..self.clone() })
+        Ok(Self { stage: None, loaded: OnceLock::new(), env_files: read_env_files(&self.path, &[], None)?, ..self.clone() })
     }
 
-    pub(in crate::commands) fn convert(&self, form: Form, node: Option<&str>, facts: &Facts) -> Result<Conversion, floe_compose::Error> {
-        floe_compose::convert(&Input {
+    pub(in crate::commands) fn convert(
+        &self,
+        options: Options,
+        node: Option<&str>,
+        facts: &Facts,
+    ) -> Result<Conversion, floe_compose::Error> {
+        let input = Input {
             documents: &self.documents,
             env_files: &self.env_files,
             environment: &self.environment,
@@ -107,10 +113,14 @@ impl Project {
             stage: self.stage.as_deref(),
             node,
             files: self,
-            form,
-            is_full: self.is_full,
+            options,
             facts,
-        })
+        };
+        let loaded = match self.loaded.get() {
+            Some(loaded) => loaded,
+            None => floe_compose::load(&input).map(|loaded| self.loaded.get_or_init(|| loaded))?,
+        };
+        floe_compose::convert(&input, loaded)
     }
 
     pub(in crate::commands) fn resolve(&self, path: &str) -> PathBuf {

@@ -3,7 +3,7 @@
 use super::{Project, running::Running};
 use anyhow::Context;
 use floe_api::{ApiClient, types::Variable};
-use floe_compose::{Conversion, Facts, Form, Item, split_version};
+use floe_compose::{Conversion, Facts, Item, Options, split_version};
 use floe_model::{StringMap, variable::MAX_ITEMS_BYTES};
 
 /// How many values of one secret are kept.
@@ -34,7 +34,7 @@ pub(super) fn missing(client: &ApiClient, conversion: &Conversion, facts: &Facts
 
 /// Warnings about the secrets that a stage has in common with production, as far as this machine's files tell.
 pub(super) fn shared(project: &Project, stage: &str, staged: &Conversion) -> Vec<String> {
-    let original = match project.without_stage().and_then(|project| Ok(project.convert(Form::Release, None, &Facts::default())?)) {
+    let original = match project.without_stage().and_then(|project| Ok(project.convert(Options::RELEASE, None, &Facts::default())?)) {
         Ok(original) => original,
         Err(error) => return vec![format!("the stage's secrets are not compared with production's: {error:#}")],
     };

@@ -2,11 +2,17 @@
 
 use super::Project;
 use crate::output::{self, quote};
-use floe_compose::{Conversion, Facts, Item};
+use floe_compose::{Conversion, Item};
 use std::path::{Path, PathBuf};
 
 /// `lacks_node` says that the jobs' `node` variable has no default.
-pub(super) fn print(conversion: &Conversion, dir: &Project, (files, env_files): (&[PathBuf], &[PathBuf]), facts: &Facts, lacks_node: bool) {
+pub(super) fn print(
+    conversion: &Conversion,
+    dir: &Project,
+    (files, env_files): (&[PathBuf], &[PathBuf]),
+    is_upgraded: bool,
+    lacks_node: bool,
+) {
     let mut steps = Vec::new();
     if !conversion.builds.is_empty() {
         let env_files = env_files.iter().map(|file| format!(" --env-file {}", path(file)));
@@ -23,7 +29,7 @@ pub(super) fn print(conversion: &Conversion, dir: &Project, (files, env_files): 
     }
     let mut has_values = false;
     for variable in &conversion.variables {
-        let mut words = vec![format!("floe var {} {}", if facts.supports_compose { "set -detach" } else { "put" }, variable.path)];
+        let mut words = vec![format!("floe var {} {}", if is_upgraded { "set -detach" } else { "put" }, variable.path)];
         if let Some((file, _)) = dir.secrets_file(conversion, variable) {
             words.push(format!("@{}", path(&file)));
             has_values = true;
@@ -44,7 +50,7 @@ pub(super) fn print(conversion: &Conversion, dir: &Project, (files, env_files): 
     let files: String = conversion.jobs.iter().map(|job| format!(" {}", path(&dir.job_file(job)))).collect();
     // A release reports a migration that fails, and repeats it the next time.
     steps.push(format!("floe {}{node}{files}", if conversion.jobs.len() > 1 { "deploy" } else { "job run" }));
-    if !facts.supports_compose && !conversion.variables.is_empty() {
+    if !is_upgraded && !conversion.variables.is_empty() {
         steps.push(format!("# If a secret has changed: floe job restart {}", conversion.project));
     }
     output::line(format!("\n{}", output::bold("Next steps")));
