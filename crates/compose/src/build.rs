@@ -1,14 +1,17 @@
 //! The `build` key, as options for `docker build` and `podman build`.
 
+pub(crate) mod bases;
+
 use crate::{
-    Conversion, Error,
+    Conversion, Entry, Error,
     node::Node,
     project::{Content, Project, label},
 };
 use floe_model::{StringMap, upload::IMAGE_REGISTRY};
+use std::collections::BTreeSet;
 
 /// An image that is built from source. Paths are relative to the project's directory.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub struct Build {
     /// The Compose service.
     pub service: String,
@@ -24,6 +27,10 @@ pub struct Build {
     pub options: Vec<String>,
     /// The secret values that the options refer to.
     pub environment: StringMap,
+    /// The earlier services whose images it needs, by their names in its Dockerfile.
+    pub bases: StringMap,
+    /// The images that its Dockerfile names, except for additional contexts.
+    pub used_images: BTreeSet<String>,
 }
 
 pub(crate) fn is_remote(context: &str) -> bool {
@@ -56,12 +63,18 @@ impl Build {
             return Ok(build);
         }
         build.dockerfile = fields.string("dockerfile_inline")?;
-        if let Some(file) = fields.string("dockerfile")? {
-            build.options.push(if file.starts_with('/') || is_remote(&build.context) {
-                format!("--file={file}")
-            } else {
-                format!("--file={}/{file}", build.context)
-            });
+        let in_context = |file: &str| {
+            if file.starts_with('/') || is_remote(&build.context) { file.to_owned() } else { format!("{}/{file}", build.context) }
+        };
+        let stated = fields.string("dockerfile")?;
+        let file = in_context(stated.as_deref().unwrap_or("Dockerfile"));
+        build.options.extend(stated.map(|_| format!("--file={file}")));
+        let contexts = fields.pairs("additional_contexts")?;
+        for (name, value) in &contexts {
+            match value.str()?.strip_prefix(bases::SERVICE_PREFIX) {
+                Some(service) => build.bases.extend([(name.clone(), service.to_owned())]),
+                None => build.options.push(format!("--build-context={name}={}", value.str()?)),
+            }
         }
         for (key, option) in [("target", "target"), ("network", "network"), ("shm_size", "shm-size"), ("cache_from", "cache-from")] {
             build.options.extend(fields.strings(key)?.iter().map(|value| format!("--{option}={value}")));
@@ -69,9 +82,7 @@ impl Build {
         for (key, option) in [("no_cache", "--no-cache"), ("pull", "--pull")] {
             build.options.extend(fields.flag(key)?.then(|| option.to_owned()));
         }
-        for (key, option, separator) in
-            [("labels", "label", '='), ("additional_contexts", "build-context", '='), ("ssh", "ssh", '='), ("extra_hosts", "add-host", ':')]
-        {
+        for (key, option, separator) in [("labels", "label", '='), ("ssh", "ssh", '='), ("extra_hosts", "add-host", ':')] {
             for (name, value) in fields.pairs(key)? {
                 build.options.push(if value.is_null() {
                     format!("--{option}={name}")
@@ -89,11 +100,24 @@ impl Build {
                 text => build.options.extend(text.map(|text| format!("--build-arg={name}={}", text.value))),
             }
         }
+        build.used_images = build.read_used_images(project, &file);
+        build.used_images.retain(|image| contexts.iter().all(|(name, _)| name != image));
         fields.list("secrets").into_iter().try_for_each(|node| build.add_secret(project, node))?;
         // The image goes to one node, under one name.
         drop((fields.take("platforms"), fields.take("tags")));
         out.skip_rest(fields);
         Ok(build)
+    }
+
+    /// The builder reports a Dockerfile that cannot be read.
+    fn read_used_images(&self, project: &Project<'_>, file: &str) -> BTreeSet<String> {
+        let text = match (&self.dockerfile, project.input.files.read(file)) {
+            (Some(text), _) => text.clone(),
+            (None, Ok(Entry::File { bytes, .. })) if !is_remote(&self.context) => String::from_utf8_lossy(&bytes).into_owned(),
+            _ => String::new(),
+        };
+        let arguments = self.options.iter().filter_map(|option| option.strip_prefix("--build-arg=")?.split_once('='));
+        bases::used_images(&text, arguments.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
     fn add_secret(&mut self, project: &Project<'_>, node: Node) -> Result<(), Error> {

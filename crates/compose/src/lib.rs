@@ -136,7 +136,7 @@ pub struct Conversion {
     options: Options,
     /// The variables that the jobs read.
     pub variables: Vec<Variable>,
-    /// The images that must be built and pushed.
+    /// The images that must be built and pushed, each after its bases.
     pub builds: Vec<Build>,
     /// The keys that were not carried over.
     pub skipped: Vec<Note>,

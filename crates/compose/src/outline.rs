@@ -66,16 +66,20 @@ type Outlines = BTreeMap<String, Outline>;
 
 /// `left_out` are the services that others need not wait for.
 pub(crate) fn outlines(project: &Project<'_>, services: &mut [Keys], left_out: &[Keys], out: &mut Conversion) -> Result<Outlines, Error> {
+    let mut built_by = floe_model::StringMap::new();
     for Keys { name, fields, .. } in services.iter_mut() {
         if let Some(node) = fields.take("build") {
             let build = Build::parse(project, name, fields.clone().string("image")?, node, out)?;
             let is_same =
                 |other: &Build| (&other.local_name, &other.context, &other.options) == (&build.local_name, &build.context, &build.options);
-            if !project.input.options.builds_images || !out.builds.iter().any(is_same) {
+            let same = out.builds.iter().find(|other| project.input.options.builds_images && is_same(other));
+            built_by.insert(name.clone(), same.unwrap_or(&build).service.clone());
+            if same.is_none() {
                 out.builds.push(build);
             }
         }
     }
+    crate::build::bases::resolve(&built_by, out)?;
     let mut all = Outlines::new();
     for keys in services.iter_mut() {
         if all.values().any(|other| label(&other.task) == label(&keys.name)) {

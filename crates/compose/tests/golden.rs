@@ -93,6 +93,13 @@ fn describe(conversion: &Conversion) -> Vec<String> {
         }));
     }
     lines.extend(conversion.builds.iter().map(|build| format!("build {} from {} {:?}", build.pushed_name, build.context, build.options)));
+    lines.extend(
+        conversion
+            .builds
+            .iter()
+            .filter(|build| !build.bases.is_empty())
+            .map(|build| format!("bases of {}: {:?}", build.service, build.bases)),
+    );
     lines.extend(conversion.copies.iter().map(|copy| format!("copy {} without {:?}", copy.path, copy.excluded)));
     lines
 }

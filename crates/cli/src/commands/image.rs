@@ -1,10 +1,12 @@
 //! `floe image`: pushes images to the cluster's servers, lists them and removes them.
 
+mod builder;
 mod local;
 mod manage;
 mod name;
 mod source;
 
+pub(crate) use builder::Builder;
 pub(crate) use local::{LocalImage, Tagging};
 
 use crate::{

@@ -3,10 +3,10 @@
 use super::{Project, node::Target, running::Running, tasks};
 use crate::{
     args::image::Engine,
-    commands::image::{LocalImage, Tagging},
-    output::{self, Progress},
+    commands::image::{Builder, LocalImage},
+    output,
 };
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_compose::{Build, Conversion, Facts};
 use floe_model::{
@@ -18,10 +18,7 @@ use floe_model::{
     },
     upload::UploadRef,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    process::{Command, Stdio},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The key of a job's `meta` with the details of its images. As under Docker, a tag is looked up once, and later deploys need no registry.
 const META_KEY: &str = "compose_images";
@@ -38,16 +35,6 @@ pub(super) fn remember(job: &mut Job, conversion: &Conversion, facts: &Facts) ->
     let own: BTreeMap<_, _> = facts.images.iter().filter(is_own).collect();
     if !own.is_empty() {
         job.meta.insert(META_KEY.to_owned(), serde_json::to_string(&own)?);
-    }
-    Ok(())
-}
-
-pub(super) async fn push(client: &ApiClient, images: Vec<LocalImage>) -> anyhow::Result<()> {
-    for image in images {
-        let (mut progress, pushed) = (Progress::new(), image.push(client, Tagging::Untagged).await?);
-        if pushed.sent_blobs > 0 {
-            progress.done(&format!("{}: sent {}", output::one_line(&image.label), output::bytes(pushed.sent_bytes)));
-        }
     }
     Ok(())
 }
@@ -81,9 +68,7 @@ impl Images<'_> {
             facts.images.extend(details.map(|details| (name.clone(), details)));
             local.extend(image.map(|image| (name.clone(), image)));
         }
-        for build in draft.builds.iter().filter(|build| used.contains(&*build.reference())) {
-            local.push((build.reference(), self.build(build).await.with_context(|| format!("build the service {:?}", build.service))?));
-        }
+        local.extend(self.build(&draft.builds, &used).await?);
         for (name, image) in &local {
             facts.images.insert(name.clone(), image.details()?);
         }
@@ -127,25 +112,24 @@ impl Images<'_> {
         }
     }
 
-    async fn build(&self, build: &Build) -> anyhow::Result<LocalImage> {
-        let responds = |engine: &Engine| {
-            Command::new(engine.program()).arg("version").stdin(Stdio::null()).output().is_ok_and(|output| output.status.success())
-        };
-        let engine = ENGINES.into_iter().find(responds).context("neither Docker nor Podman responds on this machine")?;
-        output::line(format!("Building {} with {}", build.service, engine.program()));
-        let (scratch, mut command) = (tempfile::tempdir().context("create a temporary directory")?, Command::new(engine.program()));
-        let tag = format!("localhost/{}", build.pushed_name);
-        command.args(["build", &format!("--platform=linux/{}", self.target.architecture), "--tag", &tag]).args(&build.options);
-        // Podman's default format has no HEALTHCHECK.
-        command.env("BUILDAH_FORMAT", "docker").envs(&build.environment).args(self.pull.then_some("--pull"));
-        if let Some(text) = &build.dockerfile {
-            let file = scratch.path().join("Dockerfile");
-            std::fs::write(&file, text).context("write dockerfile_inline")?;
-            command.arg("--file").arg(file);
+    /// Builds the `used` images and their bases, and returns the former.
+    async fn build(&self, builds: &[Build], used: &BTreeSet<&str>) -> anyhow::Result<Vec<(String, LocalImage)>> {
+        let mut needed: Vec<&Build> = Vec::new();
+        for build in builds.iter().rev() {
+            if used.contains(&*build.reference()) || needed.iter().flat_map(|later| later.bases.values()).any(|base| *base == build.service)
+            {
+                needed.push(build);
+            }
         }
-        command.args(["--", &build.context]).current_dir(&self.project.canonical).stdin(Stdio::null()).stdout(std::io::stderr());
-        let status = tokio::task::spawn_blocking(move || command.status()).await??;
-        ensure!(status.success(), "{} build failed ({status}), so nothing was deployed", engine.program());
-        LocalImage::from_engine(&tag, vec![engine], &self.target.architecture).await?.named(&build.pushed_name)
+        if needed.is_empty() {
+            return Ok(Vec::new());
+        }
+        let builder = Builder::find(self.pull).await?;
+        let mut built = BTreeMap::new();
+        for build in needed.into_iter().rev() {
+            let image = builder.build(build, &self.project.canonical, &self.target.architecture, &built).await;
+            built.insert(&*build.service, (build, image.with_context(|| format!("build the service {:?}", build.service))?));
+        }
+        Ok(built.into_values().map(|(build, image)| (build.reference(), image)).filter(|(name, _)| used.contains(&**name)).collect())
     }
 }

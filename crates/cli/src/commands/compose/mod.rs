@@ -61,7 +61,9 @@ pub(super) struct Uploads {
 
 impl Uploads {
     pub(super) async fn send(self, client: &ApiClient) -> anyhow::Result<()> {
-        images::push(client, self.local).await?;
+        for image in &self.local {
+            image.send(client).await?;
+        }
         secrets::store(client, &self.conversion, self.stored, &self.running).await
     }
 }

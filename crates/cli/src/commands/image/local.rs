@@ -6,6 +6,7 @@ use super::{
 };
 use crate::args::image::Engine;
 use crate::commands::upload::{self, LocalBlob, Push, Pushed};
+use crate::output::{self, Progress};
 use anyhow::{Context, anyhow};
 use floe_api::ApiClient;
 use floe_images::{Digest, PortableImage, ReadImageError, Selection};
@@ -13,7 +14,9 @@ use floe_model::{
     container::{compose::FILES_ROOT, image_details::ImageDetails},
     upload::{Blob, UploadKind},
 };
+use serde_json::json;
 use std::{
+    fs,
     io::{Cursor, Read},
     path::{Path, PathBuf},
     process::Command,
@@ -101,6 +104,36 @@ impl LocalImage {
     /// The pinned reference, `images.floe/NAME:TAG@sha256:MANIFEST`.
     pub(crate) fn reference(&self) -> String {
         format!("{}@{}", self.name_or_fallback().reference(), Digest::of(&self.image.manifest))
+    }
+
+    /// Writes an OCI layout, and returns the manifest's digest.
+    pub(super) async fn write_layout(&self, directory: PathBuf) -> anyhow::Result<Digest> {
+        let PortableImage { manifest, config, layers, .. } = &self.image;
+        let digest = Digest::of(manifest);
+        let blobs = directory.join("blobs/sha256");
+        fs::create_dir_all(&blobs)?;
+        let entry =
+            json!({ "mediaType": "application/vnd.oci.image.manifest.v1+json", "digest": digest.to_string(), "size": manifest.len() });
+        fs::write(directory.join("index.json"), json!({ "schemaVersion": 2, "manifests": [entry] }).to_string())?;
+        fs::write(directory.join("oci-layout"), json!({ "imageLayoutVersion": "1.0.0" }).to_string())?;
+        for content in [manifest, config] {
+            fs::write(blobs.join(Digest::of(content).hex()), content)?;
+        }
+        for layer in layers.iter().cloned() {
+            let mut file = fs::File::create(blobs.join(layer.digest.hex()))?;
+            tokio::task::spawn_blocking(move || std::io::copy(&mut layer.open(), &mut file)).await??;
+        }
+        Ok(digest)
+    }
+
+    /// Pushes it without a tag, and says how much was sent.
+    pub(crate) async fn send(&self, client: &ApiClient) -> anyhow::Result<()> {
+        let mut progress = Progress::new();
+        let pushed = self.push(client, Tagging::Untagged).await?;
+        if pushed.sent_blobs > 0 {
+            progress.done(&format!("{}: sent {}", output::one_line(&self.label), output::bytes(pushed.sent_bytes)));
+        }
+        Ok(())
     }
 
     /// Sends the blobs that the cluster lacks.
