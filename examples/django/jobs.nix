@@ -8,13 +8,14 @@ let
     inherit secret;
     driver = "docker";
     config = {
-      image = "images.floe/shop";
+      build.context = ".";
       command = "sh";
       args = [
         "-c"
         "exec python3 -m ${command}"
       ];
     };
+    resources.memory = 256;
     env = {
       PGHOST = "db.service.floe";
       PGUSER = "postgres";
@@ -55,6 +56,8 @@ in
         volume_driver = "local";
         volumes = [ "db:/var/lib/postgresql/data" ];
       };
+      resources.memory = 512;
+      resources.memory_max = 2048;
       env.POSTGRES_PASSWORD = "\${secret.app.DB_PASSWORD}";
     };
   };

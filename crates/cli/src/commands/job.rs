@@ -47,7 +47,10 @@ fn as_json(mut job: Job) -> anyhow::Result<View> {
 }
 
 pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<ExitCode> {
-    let sources = source::read_all(global, args, None)?;
+    let mut sources = source::read_all(global, args, None)?;
+    for source in &mut sources {
+        super::build::Dockerfiles::default().take(&mut source.job, source.app.as_deref(), &args.file)?;
+    }
     block_on(validate_all(client(global)?, sources))
 }
 

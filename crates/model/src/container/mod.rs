@@ -14,6 +14,9 @@ pub use crate::deprecated::container_modules::*;
 
 use crate::{Task, Value, validate::runs_images};
 
+/// The block of `config` that `floe deploy` replaces with an image.
+pub const BUILD_KEY: &str = "build";
+
 /// Iterates over a value that is either a single block or a list of blocks.
 pub fn blocks(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice).iter().filter(|item| !item.is_null())

@@ -1,8 +1,9 @@
-//! Builds jobs with Nix, and uploads what they need.
+//! Builds jobs with Nix or from Dockerfiles, and uploads what they need.
 
 mod architecture;
 mod caches;
 mod closure;
+mod dockerfiles;
 mod evaluate;
 mod flake;
 mod host;
@@ -12,6 +13,7 @@ mod uploads;
 pub(super) use architecture::local_nix_system;
 pub(super) use caches::warn_if_build_host_misses_caches;
 pub(super) use closure::Store;
+pub(super) use dockerfiles::Dockerfiles;
 pub(super) use evaluate::{BuildOptions, BuildRequest, build};
 pub(super) use host::BuildHost;
 pub(super) use nix::NotInstalled;

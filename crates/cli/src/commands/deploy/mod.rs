@@ -6,7 +6,7 @@ mod volumes;
 
 use super::{
     block_on,
-    build::{BuildHost, BuildOptions, Store, Transfer, attach_uploads, default_file},
+    build::{BuildHost, BuildOptions, Dockerfiles, Store, Transfer, attach_uploads, default_file},
     client, compose, connect, job, plan, scope, source,
 };
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
@@ -21,10 +21,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     };
     let is_compose = is_compose(args);
     let files = if args.files.is_empty() && !is_compose { vec![default_file()?] } else { args.files.clone() };
-    anyhow::ensure!(
-        is_compose || (args.compose == Default::default() && !args.pull),
-        "-node, -env-file, -profile and -pull are for Compose projects"
-    );
+    anyhow::ensure!(is_compose || args.compose == Default::default(), "-node, -env-file and -profile are for Compose projects");
     let job_file = |file: &PathBuf| JobFileArgs { file: file.clone(), json: false, jobs: Vec::new(), variables: args.variables.clone() };
     let Some(file) = files.first().filter(|_| !is_compose).map(job_file) else { return deploy_project(global, args) };
     // The name is read ahead of the build, which needs the app's namespace. A file that cannot be read is reported below.
@@ -32,9 +29,16 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     let global = &Global { named_app: expected, ..global.clone() };
     let target = announce(global, args)?;
     let mut all = Vec::new();
+    let mut dockerfiles = Dockerfiles::default();
     for path in &files {
-        all.extend(source::read_all(global, &job_file(path), Some(BuildOptions { system: args.system.as_deref(), host: store.host() }))?);
+        for mut source in
+            source::read_all(global, &job_file(path), Some(BuildOptions { system: args.system.as_deref(), host: store.host() }))?
+        {
+            dockerfiles.take(&mut source.job, source.app.as_deref(), path)?;
+            all.push(source);
+        }
     }
+    anyhow::ensure!(!args.pull || !dockerfiles.is_empty(), "-pull is for Compose projects and build blocks");
     let global = &select_app(global, source::common_app(&all)?.as_deref(), args)?;
     let client = client(global)?;
     let query = query(global, &file.file, args);
@@ -51,6 +55,9 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         crate::output::line(format!("The file names its own target: {named}"));
     }
     block_on(async {
+        for source in &mut sources {
+            dockerfiles.build(&job::job_client(&client, &source.job), &mut source.job, args.pull).await?;
+        }
         if let Some(first) = sources.first()
             && (global.stage.is_some() || global.named_app.is_some())
         {
@@ -61,6 +68,9 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         for source in &mut sources {
             let client = job::job_client(&client, &source.job);
             attach_uploads(&client, &mut source.job, &store, if args.dry_run { Transfer::Skip } else { Transfer::Send }).await?;
+            if !args.dry_run {
+                dockerfiles.send(&client, &source.job).await?;
+            }
             // Planning and submitting must not attach the uploads again.
             source.is_built = false;
         }

@@ -21,7 +21,8 @@ use floe_api::{
     types::JobPlanResponse,
 };
 use floe_model::{
-    Job, JobId, Task, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase, resources::DEFAULT_MEMORY_MB, secret::UNUSABLE,
+    Job, JobId, Task, container::image_setting, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase, resources::DEFAULT_MEMORY_MB,
+    secret::UNUSABLE, upload::UploadRef,
 };
 use std::{path::Path, process::ExitCode, time::Duration};
 
@@ -55,6 +56,14 @@ fn common_client(client: &ApiClient, sources: &[Source]) -> Option<ApiClient> {
     let place = |client: &ApiClient| (client.namespace().unwrap_or(DEFAULT_NAMESPACE).to_owned(), client.region().map(str::to_owned));
     let first = clients.next()?;
     (clients.all(|other| place(&other) == place(&first)) && sources.iter().all(|source| source.job.multiregion.is_none())).then_some(first)
+}
+
+fn images(sources: &[Source]) -> impl Iterator<Item = &str> {
+    sources.iter().flat_map(|source| &source.job.task_groups).flat_map(|group| &group.tasks).filter_map(|task| image_setting(task, "image"))
+}
+
+fn is_pushed(image: &str) -> bool {
+    UploadRef::image(image).is_some()
 }
 
 /// Under Docker a container has no limit, so nobody expects this one.
@@ -100,7 +109,10 @@ pub(super) async fn run(
             && args.dry_run
             && [UNUSABLE, Phrase::AwaitsVariable.as_str(), Phrase::AwaitsImage.as_str()].iter().any(|part| text.contains(part))
     };
-    planned.warnings.iter().filter(|warning| !is_premature(warning)).for_each(|warning| output::warning(warning));
+    let is_unsent = |text: &str| {
+        args.dry_run && Phrase::AwaitsImage.is_in(text) && images(sources).any(|image| is_pushed(image) && image.contains('@'))
+    };
+    planned.warnings.iter().filter(|warning| !is_premature(warning) && !is_unsent(warning)).for_each(|warning| output::warning(warning));
     let detail = match (args.verbose, output::is_terminal() && !args.dry_run) {
         (true, _) => Detail::Verbose,
         (false, true) => Detail::Brief,
@@ -124,7 +136,11 @@ pub(super) async fn run(
     let is_changed = |job: &&Job| planned.plans.get(job.id.as_str()).is_some_and(plan::has_changes);
     name_default_limits(sources.iter().map(|source| &source.job).filter(is_changed));
     release::summarize(&planned).print();
-    if !is_compose && !planned.plans.values().any(plan::has_changes) {
+    let is_unchanged = !planned.plans.values().any(plan::has_changes);
+    if is_unchanged && is_compose && !args.pull && !images(sources).all(is_pushed) {
+        output::line("  floe deploy -pull looks for newer images under the same tags");
+    }
+    if is_unchanged && !is_compose {
         let services = sources.iter().filter(|source| !source.job.job_type.is_batch());
         services.flat_map(|source| image_hints(client, &source.job)).for_each(|hint| output::line(format!("  {hint}")));
     }
