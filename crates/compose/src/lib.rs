@@ -31,6 +31,7 @@ use floe_model::{StringMap, container::image_details::ImageDetails};
 pub use options::Options;
 pub use project::{Loaded, convert, load, variable};
 pub use secret::split_version;
+pub use service::template_name;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest file that conversion reads.
@@ -75,6 +76,8 @@ pub struct Facts {
     pub variables: BTreeMap<String, StringMap>,
     /// Whether ingress reaches the ports behind a password or allow-list on the loopback address.
     pub guards_on_loopback: bool,
+    /// The templates that every user may read in the running jobs, as the job and the [`template_name`].
+    pub open_files: BTreeSet<(String, String)>,
 }
 
 /// A file's text, and its name for messages.
@@ -105,8 +108,8 @@ pub enum Entry {
     File {
         /// Its content.
         bytes: Vec<u8>,
-        /// Whether it may be executed.
-        is_executable: bool,
+        /// Its permission bits.
+        mode: u32,
         /// Whether it is within the project's directory, where a job's `file` function can read it.
         is_inside: bool,
     },

@@ -8,6 +8,8 @@ mod mounts;
 mod network;
 mod resources;
 
+pub use files::template_name;
+
 use crate::{
     Conversion, Error, Variable, extension,
     hcl::{self, Block, config_string, string},

@@ -7,6 +7,8 @@ use floe_compose::{Conversion, Entry, Facts, Files, Input, Item, Options, Source
 use floe_model::container::image_details::ImageDetails;
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
+const ENV: &str = "APP_SECRET=hidden-1\nDB_PASSWORD=hidden-2";
+
 fn modes() -> [(&'static str, Options); 5] {
     [
         ("job convert, for an older cluster", Options::job_files(false, false)),
@@ -27,7 +29,8 @@ impl Files for Directory {
             names.sort();
             return Ok(Entry::Directory(names));
         }
-        Ok(fs::read(file).map_or(Entry::Missing, |bytes| Entry::File { bytes, is_executable: false, is_inside: true }))
+        let content = if path == ".env" { Ok(ENV.into()) } else { fs::read(file) };
+        Ok(content.map_or(Entry::Missing, |bytes| Entry::File { bytes, mode: 0o600, is_inside: true }))
     }
 }
 
@@ -35,7 +38,7 @@ fn convert(directory: &Directory, options: Options) -> Result<Conversion, floe_c
     let source = |name: &str, text: &str| [Source { name: name.to_owned(), text: text.to_owned(), overrides: None }];
     let input = Input {
         documents: &source("compose.yaml", &fs::read_to_string(directory.0.join("compose.yaml")).unwrap()),
-        env_files: &source(".env", "APP_SECRET=hidden-1\nDB_PASSWORD=hidden-2"),
+        env_files: &source(".env", ENV),
         environment: &BTreeMap::new(),
         directory: "/srv/shop",
         name: None,

@@ -2,6 +2,7 @@
 
 mod entry;
 mod merge;
+mod owners;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +18,6 @@ use crate::{
         spec::ResolvedTask,
     },
 };
-use entry::Entry;
 use floe_images::{Images, PullRequest, Source};
 use floe_model::{
     AllocId, Allocation, Value,
@@ -27,12 +27,9 @@ use floe_model::{
     },
 };
 use floe_node::{link::Link, paths::shim_id};
-use floe_runtime::TaskSpec;
 use merge::Volume;
 use std::{
-    fs::File,
-    io::{self, Read},
-    os::unix::fs::MetadataExt,
+    io,
     path::PathBuf,
     sync::{
         Arc,
@@ -43,8 +40,6 @@ use tokio::sync::mpsc;
 
 /// How many files an event names.
 const MAX_NAMED_FILES: usize = 5;
-/// How much of an image's `/etc/passwd` is read.
-const MAX_PASSWD_BYTES: u64 = 1 << 20;
 
 pub(super) struct VolumeFiles {
     pub(super) host: Arc<Host>,
@@ -66,6 +61,8 @@ impl Step for VolumeFiles {
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
             let Launch { alloc, draft, events, .. } = launch;
+            let handed_over = owners::hand_over_secrets(&draft.task, &draft.spec);
+            handed_over.map_err(|error| LaunchError::retryable(format!("give a mounted file to the task's user: {error}")))?;
             for mount in volume_mounts(&draft.task).collect::<Vec<_>>() {
                 let Some(subpath) = volume_option(mount, "subpath").map(|path| draft.env.interpolate(path)) else { continue };
                 let [name, target] =
@@ -93,7 +90,7 @@ impl Step for VolumeFiles {
                 let (spec, at) = (draft.spec.clone(), target.clone());
                 let fill = move || {
                     let paths = files.map(|(source, image)| volume.merge(&source, &image)).transpose()?;
-                    volume.hand_over(owner(&spec, &at)).map(|()| paths.unwrap_or_default())
+                    volume.hand_over(owners::owner(&spec, &at)).map(|()| paths.unwrap_or_default())
                 };
                 let lists = blocking(move || fill().map_err(failed)).await?;
                 for (paths, title) in lists.iter().zip([KEPT_FILES, REMOVED_FILES]).filter(|(files, _)| !files.is_empty()) {
@@ -134,20 +131,4 @@ impl VolumeFiles {
             _ => Err(format!("{image} does not come from floe image push files:PATH").into()),
         }
     }
-}
-
-/// The task's user or, if that is root, the owner of the image's own `target`. The shim reports a user that does not exist.
-fn owner(spec: &TaskSpec, target: &str) -> (u32, u32) {
-    let layers = || spec.image.iter().flat_map(|image| image.layers.iter().rev()).filter_map(|layer| File::open(layer).ok());
-    let text = spec.user.as_deref().unwrap_or_default();
-    let (user, group) = text.split_once(':').unwrap_or((text, ""));
-    let by_name = || {
-        let file = layers().find_map(|layer| Entry::at(&layer, "etc/passwd").and_then(|entry| entry.open()).ok())?;
-        let passwd = io::read_to_string(file.take(MAX_PASSWD_BYTES)).ok()?;
-        let mut ids = passwd.lines().find_map(|line| line.strip_prefix(user)?.strip_prefix(':'))?.split(':').skip(1).map(str::parse);
-        Some((ids.next()?.ok()?, ids.next()?.ok()?))
-    };
-    let of_user = user.parse().ok().map(|uid| (uid, group.parse().unwrap_or(0))).or_else(by_name).filter(|(uid, _)| *uid != 0);
-    let in_image = || layers().find_map(|layer| Entry::at(&layer, target.trim_matches('/')).ok()?.metadata().ok()?);
-    of_user.or_else(|| in_image().map(|found| (found.uid(), found.gid()))).unwrap_or_default()
 }

@@ -23,19 +23,24 @@ pub(super) struct Ownership {
     gid: Option<u32>,
 }
 
+/// The name of the file from which a template with this destination was made.
+pub fn template_name(destination: &str) -> &str {
+    destination.split_once('-').map_or(destination, |(_, name)| name)
+}
+
 /// A text file of the project.
 struct File {
     path: String,
     text: String,
-    is_executable: bool,
+    mode: u32,
     is_inside: bool,
 }
 
 impl File {
     fn new(path: &str, entry: Entry) -> Option<Self> {
-        let Entry::File { bytes, is_executable, is_inside } = entry else { return None };
+        let Entry::File { bytes, mode, is_inside } = entry else { return None };
         let text = String::from_utf8(bytes).ok().filter(|text| text.len() <= MAX_MOUNT_BYTES && !text.contains('\0'))?;
-        Some(Self { path: path.to_owned(), text, is_executable, is_inside })
+        Some(Self { path: path.to_owned(), text, mode, is_inside })
     }
 
     fn name(&self) -> &str {
@@ -110,6 +115,20 @@ impl Service<'_> {
         })
     }
 
+    /// Like [`Self::file_template`], for a mount. A private file keeps its mode, because programs such as OpenSSH insist on it.
+    pub(super) fn mounted_file(&mut self, path: &str, place: &str) -> Option<String> {
+        let file = self.text_file(path, place)?;
+        let input = self.project.input;
+        let mut mode = Some(file.mode).filter(|mode| input.options.copies_files && mode & 0o004 == 0);
+        let job = &self.outline.job;
+        let key = (job.clone(), template_name(&self.destination("", file.name())).to_owned());
+        if let Some(mode) = mode.take_if(|_| input.facts.open_files.contains(&key)) {
+            self.out
+                .note(place, format!("every user of the running service may read it; to get its mode {mode:o}, stop the job {job} first"));
+        }
+        self.file_template(path, place, &Ownership { mode, ..Ownership::default() })
+    }
+
     /// Adds a template for a file and returns its destination, or reports the key at `place` as not carried over.
     pub(super) fn file_template(&mut self, path: &str, place: &str, ownership: &Ownership) -> Option<String> {
         let file = self.text_file(path, place)?;
@@ -146,7 +165,7 @@ impl Service<'_> {
     }
 
     fn add_file(&mut self, file: &File, destination: &str, ownership: &Ownership) {
-        let ownership = Ownership { mode: ownership.mode.or(file.is_executable.then_some(0o755)), ..*ownership };
+        let ownership = Ownership { mode: ownership.mode.or((file.mode & 0o100 != 0).then_some(0o755)), ..*ownership };
         let options = self.project.input.options;
         let template = if file.is_inside && !file.is_secret() && !options.copies_files {
             literal(&file.text, format!("file({})", string(file.path.trim_start_matches("./"))))

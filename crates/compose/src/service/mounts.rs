@@ -1,6 +1,6 @@
 //! Volumes, bind mounts and tmpfs mounts.
 
-use super::{Service, files::Ownership};
+use super::Service;
 use crate::{
     Entry,
     directories::{below, join},
@@ -226,7 +226,7 @@ impl Service<'_> {
         let is_directory = !self.project.input.options.copies_files && matches!(entry, Entry::Directory(_));
         let is_config = mount.is_read_only || CONFIG_TARGETS.iter().any(|prefix| mount.target.starts_with(prefix));
         let source = if self.suits_template(path, entry, mount.is_read_only) {
-            self.file_template(path, &mount.path, &Ownership::default())
+            self.mounted_file(path, &mount.path)
         } else if is_directory && is_config {
             self.directory_templates(if path.is_empty() { "." } else { path })
         } else {

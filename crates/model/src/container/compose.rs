@@ -44,6 +44,11 @@ impl Compose {
     }
 }
 
+/// Whether not every user may read the template's file. Without a stated owner, it then belongs to the service's user.
+pub fn is_private(template: &crate::task::Template) -> bool {
+    u32::from_str_radix(&template.perms, 8).is_ok_and(|mode| mode & 0o004 == 0)
+}
+
 /// Whether a task of the group has a `compose` block.
 pub fn is_compose(group: &TaskGroup) -> bool {
     group.tasks.iter().any(|task| Compose::of(task).is_some())

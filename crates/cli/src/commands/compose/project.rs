@@ -185,7 +185,7 @@ impl Files for Project {
         }
         Ok(Entry::File {
             bytes: read_bounded(&path, MAX_FILE_BYTES).map_err(|error| error.to_string())?,
-            is_executable: metadata.permissions().mode() & 0o100 != 0,
+            mode: metadata.permissions().mode() & 0o777,
             is_inside: path.canonicalize().is_ok_and(|path| path.starts_with(&self.canonical)),
         })
     }

@@ -3,7 +3,8 @@
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, Rows, route::endpoint, types::VolumeLocation};
 use floe_model::{
-    Job, JobStatus, data_volume::mounted_named_volumes, ids::alloc_name, stage::written_volumes, volume_operation::VolumeKind,
+    Job, JobStatus, container::compose::is_private, data_volume::mounted_named_volumes, ids::alloc_name, stage::written_volumes,
+    volume_operation::VolumeKind,
 };
 use std::collections::BTreeSet;
 
@@ -50,6 +51,16 @@ impl Running {
             jobs_with_prefix(client, app).await.context("list the jobs")?.into_iter().partition(is_own);
         namesakes.retain(|job| !job.stop && job.status != JobStatus::Dead);
         Ok(Self { app: app.to_owned(), jobs, namesakes, volumes: named_volumes(client).await.context("list the volumes")? })
+    }
+
+    /// See [`floe_compose::Facts::open_files`].
+    pub(super) fn open_files(&self) -> BTreeSet<(String, String)> {
+        let mut all = BTreeSet::new();
+        for job in self.jobs.iter().filter(|job| !job.stop) {
+            let open = super::tasks(job).flat_map(|task| &task.templates).filter(|template| !is_private(template));
+            all.extend(open.map(|template| (job.id.to_string(), floe_compose::template_name(&template.dest_path).to_owned())));
+        }
+        all
     }
 
     /// With those of the namespace `from`, which a stage restores under the same names.
