@@ -31,7 +31,7 @@ use floe_model::{StringMap, container::image_details::ImageDetails};
 pub use options::Options;
 pub use project::{Loaded, convert, load, variable};
 pub use secret::split_version;
-pub use service::template_name;
+pub use service::{MAX_KILL_TIMEOUT, template_name};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest file that conversion reads.

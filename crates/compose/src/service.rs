@@ -8,6 +8,7 @@ mod mounts;
 mod network;
 mod resources;
 
+pub use container::MAX_KILL_TIMEOUT;
 pub use files::template_name;
 
 use crate::{
@@ -26,6 +27,7 @@ struct Group {
     mode: String,
     ports: Vec<network::Port>,
     update: Block,
+    order: &'static str,
     /// How long its checks may fail after a start.
     start_period: Nanos,
     backup: Option<Node>,
@@ -64,6 +66,7 @@ pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<
         mode: "bridge".to_owned(),
         ports: Vec::new(),
         update: Block::new("update"),
+        order: "stop_first",
         start_period: Nanos::ZERO,
         backup: None,
         writes_volumes: false,
@@ -77,7 +80,7 @@ pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<
     group.ports.iter().for_each(|port| network.push(port.block()));
     block.push(network.with("mode", string(&group.mode)));
     if !outline.is_one_shot {
-        block.push(lifecycle::with_update_defaults(project.input, group.update, group.start_period));
+        block.push(lifecycle::with_update_defaults(project.input, group.update, group.order, group.start_period));
     }
     let default = project.extension.backup.clone().filter(|_| group.writes_volumes && !outline.is_one_shot);
     group.backup.or(default).map(extension::backup).transpose()?.flatten().into_iter().for_each(|backup| block.push(backup));

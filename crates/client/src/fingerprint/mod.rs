@@ -117,6 +117,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     node.attributes = attributes;
     node.attributes.extend(floe_api::nixos::attributes());
     config.containers.write_into(&mut node);
+    node.attributes.insert(floe_model::container::compose::MAX_KILL_TIMEOUT_ATTRIBUTE.to_owned(), config.max_kill_timeout.to_string());
     resources(&mut node, config, &cpu, memory_bytes, disk.free_bytes, address);
     consul(&mut node, config);
     node

@@ -20,7 +20,7 @@ const NAMESPACES: &[(&str, &str)] =
 /// Compose's default `stop_grace_period`.
 const STOP_GRACE_PERIOD: Nanos = Nanos::from_secs(10);
 /// The default of `client.max_kill_timeout`.
-const MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
+pub const MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
 
 impl Service<'_> {
     pub(super) fn image(&mut self) -> Result<(), Error> {
@@ -100,7 +100,7 @@ impl Service<'_> {
         let grace = self.fields.parse("stop_grace_period", Node::duration)?.unwrap_or(STOP_GRACE_PERIOD);
         if grace > MAX_KILL_TIMEOUT {
             self.out
-                .note(&format!("{}.stop_grace_period", self.fields.path), "the node limits it to client.max_kill_timeout (default 30s)");
+                .needs(&format!("{}.stop_grace_period", self.fields.path), "the node limits it to client.max_kill_timeout (default 30s)");
         }
         self.task.set("kill_timeout", string(&grace.to_string()));
         Ok(())

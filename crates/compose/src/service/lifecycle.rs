@@ -74,10 +74,24 @@ impl Service<'_> {
             self.group.update.set("auto_revert", true);
         }
         if let Some(order) = fields.take("order").filter(|order| order.str() != Ok("stop-first")) {
-            self.out.skip(&order.path, "an instance stops first and hands over its address; two replicas avoid the gap");
+            self.start_first(&order);
         }
         self.out.skip_rest(fields);
         Ok(())
+    }
+
+    /// Only ingress can move the requests to a second instance. Other callers may have resolved the name once, and need the same address.
+    fn start_first(&mut self, order: &Node) {
+        if !self.project.input.options.job_per_service || order.str() != Ok("start-first") {
+            self.out.skip(&order.path, "an instance stops first and hands over its address; two replicas avoid the gap");
+        } else if self.outline.routes.is_empty() || self.group.ports.iter().any(|port| port.published.is_some()) {
+            self.out.skip(
+                &order.path,
+                "it needs x-floe.hostnames and no fixed published port; without, an instance stops first and hands over its address",
+            );
+        } else {
+            self.group.order = "start_first";
+        }
     }
 
     fn script_check(&mut self, mut command: Vec<Text>) -> Block {
@@ -150,10 +164,10 @@ impl Service<'_> {
     }
 }
 
-/// As in Compose, the old container stops before the new one starts, if it can hand over its address.
-pub(super) fn with_update_defaults(input: &Input<'_>, mut update: Block, start_period: Nanos) -> Block {
+/// Without the `compose` block no address is handed over, so the order is left to the scheduler.
+pub(super) fn with_update_defaults(input: &Input<'_>, mut update: Block, order: &str, start_period: Nanos) -> Block {
     if input.options.compose_block {
-        update = update.with("order", string("stop_first")).with("min_healthy_time", string("3s"));
+        update = update.with("order", string(order)).with("min_healthy_time", string("3s"));
     }
     let deadline = |times: i64| string(&Nanos(start_period.0.saturating_add(times * HEALTHY_DEADLINE.0)).to_string());
     if start_period > Nanos::ZERO { update.with("healthy_deadline", deadline(1)).with("progress_deadline", deadline(2)) } else { update }

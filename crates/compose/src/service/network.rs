@@ -24,7 +24,7 @@ struct Mapping {
 
 pub(super) struct Port {
     label: String,
-    published: Option<u16>,
+    pub(super) published: Option<u16>,
     target: u16,
     protocol: &'static str,
     host_network: Option<String>,

@@ -6,6 +6,8 @@ use serde::Deserialize;
 
 /// The attribute of nodes that implement this module's settings, and the host network [`LOOPBACK_NETWORK`].
 pub const COMPOSE_ATTRIBUTE: &str = "driver.docker.compose";
+/// The attribute with a node's `client.max_kill_timeout`.
+pub const MAX_KILL_TIMEOUT_ATTRIBUTE: &str = "floe.max_kill_timeout";
 /// The first cluster version that accepts these settings.
 pub const COMPOSE_SINCE: u32 = 15;
 /// The host network of 127.0.0.1, unless the node defines one of this name.

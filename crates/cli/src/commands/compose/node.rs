@@ -11,10 +11,10 @@ use floe_api::{
     types::{NodeListStub, VolumeLocation},
 };
 use floe_model::{
-    Job, Node, Task,
+    Job, Nanos, Node, Task,
     app::pinned_node,
     container::{
-        compose::{COMPOSE_ATTRIBUTE, Compose},
+        compose::{COMPOSE_ATTRIBUTE, Compose, MAX_KILL_TIMEOUT_ATTRIBUTE},
         config_strings,
         requirements::{self, added_capabilities, allow_caps, required_attributes},
     },
@@ -166,12 +166,25 @@ impl Target {
         all
     }
 
+    fn cut_grace_period(&self, jobs: &[Job]) -> Option<String> {
+        let name = &self.name;
+        let stated = self.node.as_ref().and_then(|node| Nanos::parse(node.attributes.get(MAX_KILL_TIMEOUT_ATTRIBUTE)?).ok());
+        let limit = stated.unwrap_or(floe_compose::MAX_KILL_TIMEOUT);
+        let (wanted, task) = jobs.iter().flat_map(tasks).map(|task| (task.kill_timeout(), &task.name)).max()?;
+        let verb = if stated.is_some() { "cuts" } else { "may cut" };
+        (wanted > limit).then(|| format!(
+            "{task}: node {name} {verb} its stop_grace_period to {limit}; add services.floe.settings.client.max_kill_timeout = \"{wanted}\"; \
+             to a module in the inventory's hosts.{name}.modules"
+        ))
+    }
+
     pub(super) fn warnings(&self, jobs: &[Job]) -> Vec<String> {
         let name = &self.name;
         let apart = self.neighbours.iter().filter(|(_, node)| node != name);
         let mut all: Vec<_> = apart
             .map(|(network, node)| format!("the services of network {network:?} on node {node} cannot be resolved from node {name}"))
             .collect();
+        all.extend(self.cut_grace_period(jobs));
         let Some(node) = &self.node else {
             all.push("this token may not read nodes, so the node's permissions and addresses were not checked".to_owned());
             return all;
@@ -212,10 +225,9 @@ fn lacks(node: &Node, jobs: &[Job]) -> Vec<String> {
         all.push(format!("node {name} runs no DNS server for the services' names: see client.dns"));
     }
     let reserved = parse_port_list(&node.reserved_resources.networks.reserved_host_ports).unwrap_or_default();
+    all.extend(jobs.iter().filter_map(|job| reserved_ports(node, job, &reserved)));
     for (job, port) in jobs.iter().flat_map(|job| ports(job).map(move |port| (&job.id, port))) {
-        if reserved.iter().any(|number| i64::from(*number) == port.value) {
-            all.push(format!("{job}: node {name} reserves port {}; for a site, replace the port with x-floe.hostnames", port.value));
-        } else if host_network::address(node, &port.host_network).is_none() {
+        if host_network::address(node, &port.host_network).is_none() {
             all.push(format!(
                 "{job}: node {name} needs the inventory line hosts.{name}.hostNetworks.{}.cidr = \"ADDRESS/32\";",
                 port.host_network
@@ -233,6 +245,28 @@ fn lacks(node: &Node, jobs: &[Job]) -> Vec<String> {
     }
     all.dedup();
     all
+}
+
+/// Names the job's ports that the node reserves, with the edit that puts a site behind ingress.
+fn reserved_ports(node: &Node, job: &Job, reserved: &[u16]) -> Option<String> {
+    let taken: Vec<_> = ports(job).filter(|port| reserved.iter().any(|number| i64::from(*number) == port.value)).collect();
+    let lowest = taken.iter().min_by_key(|port| port.value)?;
+    let entries = taken.iter().map(|port| format!("\"{}:{}\"", port.value, port.to)).collect::<Vec<_>>().join(" and ");
+    let removal = format!(
+        "{}: node {} reserves port {}; in services.{}, remove {entries} from ports",
+        job.id,
+        node.name,
+        lowest.value,
+        tasks(job).next()?.name
+    );
+    if !node.attributes.contains_key(INGRESS_PORT) || ![80, 443].contains(&lowest.value) {
+        return Some(format!("{removal}, or publish another port; for a site, use x-floe.hostnames"));
+    }
+    let plain = if lowest.value == 80 { lowest.to } else { 80 };
+    Some(format!(
+        "{removal}, and add this, with your host names:\n    x-floe: {{ hostnames: [www.example.com], port: {plain} }}\n  \
+         Ingress then does HTTPS, so the service must serve plain HTTP on port {plain} without a redirect (in a Caddyfile, put http:// before each site)."
+    ))
 }
 
 fn missing_settings(node: &Node, task: &Task, jobs: &[Job]) -> Vec<String> {
