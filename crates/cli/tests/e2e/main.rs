@@ -115,6 +115,7 @@ mod plan;
 mod plan_effects;
 mod points;
 mod ports;
+mod pulls;
 mod races;
 mod reconcile;
 mod recover;

@@ -199,3 +199,40 @@ mod slow {
         });
     }
 }
+
+#[test]
+fn a_stage_reuses_only_the_blobs_that_its_token_could_run() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let api = agent.api();
+        deploy(&agent, "default", "/nix/store/00000000000000000000000000000000-a", b"content");
+        world.floe(&["stage", "create", "qa"]).ok();
+        api.put("/v1/acl/policy/qa", &json!({ "Name": "qa", "Rules": "namespace \"qa\" { policy = \"write\" }" }));
+        let token = api.put("/v1/acl/token", &json!({ "Type": "client", "Policies": ["qa"] }));
+        let upload = json!({ "Kind": "closure", "Digest": blob(b"content")["Digest"], "Blobs": [blob(b"content")] });
+        let path = "/v1/uploads?namespace=qa";
+        let limited = api.send(Request::new("PUT", path).header("X-Nomad-Token", text(&token["SecretID"])).body(upload.to_string()));
+        assert_eq!(serde_json::from_str::<Value>(&limited.text()).unwrap()["Stored"], false);
+        assert_eq!(api.put(path, &upload)["Stored"], true);
+    });
+}
+
+#[test]
+fn a_build_block_is_checked_and_only_a_deploy_takes_it() {
+    world(|world| {
+        let _agent = world.start_agent("n1");
+        world.file("app/Dockerfile", "FROM scratch");
+        for (command, keys, code, message) in [
+            ("job validate", "build = { };", 0, ""),
+            ("job run", "build = { };", 1, "only floe deploy builds"),
+            ("deploy", "build.context = \"web\";", 1, "no Dockerfile at"),
+            ("deploy", "build.contxt = \".\";", 1, "\"contxt\" is unknown"),
+            ("deploy", "build = { }; image = \"web\";", 1, "the place of image"),
+            ("deploy", "build = { }; arch = \"s390x\";", 1, "no node has the architecture s390x"),
+        ] {
+            let file =
+                world.file("app/jobs.nix", format!("{{ job.web.group.g.task.t = {{ driver = \"docker\"; config = {{ {keys} }}; }}; }}"));
+            world.floe(&command.split(' ').chain(file.to_str()).collect::<Vec<_>>()).fails(code, &[message]);
+        }
+    });
+}

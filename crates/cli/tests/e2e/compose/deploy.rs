@@ -268,3 +268,17 @@ networks: { shared: { external: true } }"#,
         });
     }
 }
+
+#[test]
+fn a_private_key_keeps_its_mode_in_a_new_job() {
+    world(|world| {
+        let site = Site::start(world);
+        site.write("shop", "services: { web: { BASE, user: web, stop_grace_period: 10m, volumes: ['./host_key:/key:ro'] } }");
+        let output = site.sh("shop", "echo private >host_key; chmod 644 host_key; floe deploy; chmod 600 host_key; floe deploy 2>&1").ok();
+        assert_contains(&output, &["stop the job shop-web", "cuts its stop_grace_period to 30s", "floe deploy -pull"]);
+        let seen = || site.exec("shop-web", "busybox stat -c %a:%u /key; cat /key >/dev/stdout");
+        assert_eq!(seen(), "644:0\nprivate\n");
+        site.sh("shop", "floe job stop shop-web; floe deploy; floe deploy").ok();
+        assert_eq!(seen(), "600:101\nprivate\n");
+    });
+}
