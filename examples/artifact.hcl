@@ -28,6 +28,10 @@ job "site" {
         # }
       }
 
+      resources {
+        memory = 32
+      }
+
       config {
         command = "busybox"
         args    = ["httpd", "-f", "-p", "8080", "-h", "/local/www/site"]

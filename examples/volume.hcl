@@ -22,6 +22,10 @@ job "counter" {
     task "count" {
       driver = "exec"
 
+      resources {
+        memory = 32
+      }
+
       config {
         command = "/bin/sh"
         args    = ["-c", "echo $(( $(cat /kept/count 2>/dev/null || echo 0) + 1 )) > /kept/count && cat /kept/count"]
