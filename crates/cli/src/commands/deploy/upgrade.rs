@@ -13,7 +13,7 @@ use floe_api::{
     route::endpoint,
     types::{VolumeBackupRequest, VolumeOperationDetails, VolumeOverview, VolumeRestoreRequest, VolumeSelector},
 };
-use floe_model::{Job, TaskGroup, canonical::canonicalize, data_volume::DataVolume};
+use floe_model::{Job, TaskGroup, canonical::canonicalize, data_volume::DataVolume, release::ReleaseStatus};
 use std::{
     process::ExitCode,
     time::{Duration, Instant},
@@ -57,7 +57,8 @@ pub(super) async fn run(client: &ApiClient, request: &ReleaseRequest, query: &Qu
     let volumes = list(client).await?;
     ensure!(
         find(&volumes, &new).is_none(),
-        "-upgrade: the {new} exists, and may be out of date: choose a name that is free, or delete that volume"
+        "-upgrade: the {new} exists, and may be out of date: choose a name that is free, or delete that volume. If a killed \
+         upgrade left it, the app may be down until you repeat the command, or deploy the earlier file"
     );
     let all = client.call(endpoint::VolumeOverviews, &[("name", name.to_owned())], &()).await?.value;
     let source = all.iter().find(|found| found.jobs.contains(&job.id) && !found.moved).context("-upgrade: the volume has no data")?;
@@ -72,9 +73,11 @@ pub(super) async fn run(client: &ApiClient, request: &ReleaseRequest, query: &Qu
         copy(client, source, load).await
     };
     let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
     let result = tokio::select! {
         biased;
         _ = terminate.recv() => Err(anyhow::anyhow!("terminated")),
+        _ = hangup.recv() => Err(anyhow::anyhow!("the terminal was closed")),
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         result = copied => result,
     };
@@ -87,11 +90,13 @@ pub(super) async fn run(client: &ApiClient, request: &ReleaseRequest, query: &Qu
                 client.call(endpoint::CancelVolumeOperation(load.id), &[], &()).await.with_context(|| format!("{error:#}"))?;
             }
         }
-        return Err(error.context("nothing was upgraded, and the app's jobs start again"));
+        return Err(error.context("nothing was upgraded, and the jobs that this command stopped start again"));
     }
     // The signal's default action does not return.
     tokio::spawn(async move { terminate.recv().await.map(|()| std::process::exit(EXIT_TERMINATED)) });
-    let back = crate::commands::release::hint(client, &format!("rollback -leave {}", output::quote(&new.name)), &release);
+    let number = if app.release_status == Some(ReleaseStatus::Successful) { app.release } else { app.rollback_target };
+    let to = if number == 0 { String::new() } else { format!("-to {number} ") };
+    let back = crate::commands::release::hint(client, &format!("rollback {to}-leave {}", output::quote(&new.name)), &release);
     output::line(format!("The {old} stays. To go back to it, without the later writes: {back}"));
     Ok(())
 }

@@ -213,3 +213,16 @@ fn a_database_without_a_backup_block_is_named_once() {
         assert_contains(&world.floe(&["doctor"]).stdout, &["the database in volume \"db\""]);
     });
 }
+
+#[test]
+fn an_upgrade_whose_terminal_closes_starts_the_app_again() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let shop = with_commands("sleep 20", LOAD, "");
+        cluster.sh(&shop, "floe deploy").ok();
+        let script = "sed s/data:/newer:/ jobs.nix >new.nix; floe deploy -upgrade data new.nix >log & \
+            until grep Started log; do kill -0 $!; sleep 1; done; kill -HUP $!; wait $!";
+        cluster.sh(&shop, script).fails(1, &["the terminal was closed"]);
+        assert_eq!(cluster.sh(&shop, "floe job inspect web").json()["Job"]["Stop"], false);
+    });
+}

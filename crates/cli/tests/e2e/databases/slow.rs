@@ -186,6 +186,7 @@ fn postgres_gets_a_new_password_and_a_new_major_version() {
         assert_eq!(version(), (2, "17".to_owned()));
         assert_eq!(shop.sh("floe volume backups -json db17").json()[0]["Consistency"], "stop");
         let back = output.lines().find_map(|line| line.split_once("later writes: ")).unwrap().1;
+        shop.sh("sed -i s/9999/9998/ jobs.nix; floe deploy").ok();
         shop.sh(&format!("{back} -yes")).ok();
         assert_eq!(version(), (2, "15".to_owned()));
     });
