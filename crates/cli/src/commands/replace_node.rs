@@ -59,7 +59,8 @@ pub(super) async fn command(client: &ApiClient, dead: &str, with: &str, is_confi
     ensure!(code == ExitCode::SUCCESS, "not all volumes are restored and in use: remove the cause, and repeat the command");
     ensure!(
         unsaved.is_empty(),
-        "jobs still wait for these volumes; floe job status says how to start without one:\n  {}",
+        "jobs still wait for these volumes; floe job status says how to start without one, and floe stage remove \
+         lets you deploy a stage anew:\n  {}",
         unsaved.join("\n  ")
     );
     for job in loss.jobs.iter().filter(|job| job.job_type == JobType::Service) {
@@ -122,7 +123,7 @@ async fn plan(client: &ApiClient, loss: &Loss, target: &Node) -> anyhow::Result<
             Err(floe_api::ApiError::Refused { status: 400 | 404, message, .. }) => {
                 let is_needed =
                     loss.jobs.iter().any(|job| job.namespace == *namespace && jobs.contains(&job.id) && writes(job, &volume.name));
-                unsaved.extend(is_needed.then(|| format!("{}: {message}", volume.name)));
+                unsaved.extend(is_needed.then(|| format!("{namespace}/{}: {message}", volume.name)));
                 format!("NOT RESTORED: {message}")
             }
             Err(error) => return Err(error).with_context(|| format!("nothing was changed: plan the restore of volume {:?}", volume.name)),

@@ -60,7 +60,10 @@ fn with_present_data(state: &State, target: &Release, mut spec: Job) -> Job {
         let of_data = claims.max_by_key(|claim| claim.modify_index).and_then(|claim| state.node(&state.claimed_volume(claim).node_id));
         let running = members().filter(|job| is_project && !job.stop).flat_map(|job| state.current_allocs(job));
         let of_project = running.max_by_key(|alloc| alloc.create_index).and_then(|alloc| state.node(&alloc.node_id));
-        if let Some(node) = of_data.or(of_project).filter(|node| pinned_node(&spec) != Some(&node.name)) {
+        let named =
+            |job: &Job| state.nodes().find(|node| pinned_node(job) == Some(&node.name) && !state.is_agent_revoked(node.id.as_str()));
+        let replacement = state.job(&spec.key()).filter(|_| named(&spec).is_none()).and_then(|present| named(present));
+        if let Some(node) = of_data.or(of_project).or(replacement).filter(|node| pinned_node(&spec) != Some(&node.name)) {
             spec.constraints.iter_mut().filter(|constraint| is_pin(constraint)).for_each(|pin| pin.r_target.clone_from(&node.name));
             spec.node_pool.clone_from(&node.node_pool);
         }

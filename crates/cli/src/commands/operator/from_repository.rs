@@ -63,7 +63,10 @@ pub(in crate::commands) async fn command(client: &ApiClient, args: &RecoverArgs)
     }
     let left_out: Vec<_> = plan.volumes.iter().filter_map(|lost| Some((lost, obstacle(lost)?))).collect();
     for (lost, remedy) in &left_out {
-        output::warning(&format!("{} was not restored, so jobs that claim it wait: {remedy}", lost.volume));
+        output::warning(&format!(
+            "{} was not restored, so jobs that claim it wait: {remedy} (namespace {})",
+            lost.volume, lost.volume.namespace
+        ));
     }
     let except = if left_out.is_empty() { String::new() } else { format!(", except for {} of the volumes", left_out.len()) };
     output::line(format!("Done{except}. See `floe job status` and `floe problems`."));

@@ -7,7 +7,7 @@ use crate::{
     agent::Agent,
     api::text,
     app_sequences::project::{Cluster, Project},
-    command::run,
+    command::{FLOE, run},
     full_disk::SmallDisk,
     volume_backups::fixtures::{Repository, assert_contains, wait_for_start, writer},
     world::{World, eventually, world},
@@ -143,11 +143,17 @@ fn a_compose_project_follows_its_dump_to_another_node() {
         let doomed = world.agent("n2").client_of(&cluster.agent).backs_up_to(cluster.repository.as_ref().unwrap()).start();
         let wiki = Project { has_dumps: true, ..Project::new("wiki", true, true) };
         cluster.sh(&wiki, "floe deploy -node n2").ok();
+        let pin = json!([{ "LTarget": "${node.unique.name}", "RTarget": "n2", "Operand": "=" }]);
+        let pinned = crate::job::service("pinned", "exec sleep 999").set(|job| job["Constraints"] = pin);
+        world.floe(&["deploy", world.file("pinned.json", json!({ "Job": pinned.json() }).to_string()).to_str().unwrap()]).ok();
+        cluster.sh(&Project { stage: Some("qa".to_owned()), ..wiki.clone() }, "floe deploy -node n2").ok();
         let rows = cluster.database(&wiki).insert("saved");
         cluster.sh(&wiki, "floe volume backup wiki_data; floe node replace n2 -with n1 -yes").fails(1, &["is up"]);
         lose(world, &doomed);
         cluster.sh(&wiki, "floe node replace n2 -with n1").fails(1, &["-yes"]);
-        cluster.sh(&wiki, "floe node replace n2 -with n1 -yes; floe node replace n2 -with n1 -yes; floe deploy").ok();
+        cluster.sh(&wiki, "floe node replace n2 -with n1 -yes").fails(1, &["floe stage remove"]);
+        cluster.sh(&wiki, "floe stage remove -yes qa; floe node replace n2 -with n1 -yes; floe deploy").ok();
+        world.floe(&["rollback", "-yes", "-to", "1", "pinned"]).ok();
         let database = cluster.database(&wiki);
         assert_eq!((database.rows, database.schema), (rows, vec![1]));
     });
@@ -220,9 +226,11 @@ fn an_upgrade_whose_terminal_closes_starts_the_app_again() {
         let cluster = Cluster::start(world, true);
         let shop = with_commands("sleep 20", LOAD, "");
         cluster.sh(&shop, "floe deploy").ok();
-        let script = "sed s/data:/newer:/ jobs.nix >new.nix; floe deploy -upgrade data new.nix >log & \
-            until grep Started log; do kill -0 $!; sleep 1; done; kill -HUP $!; wait $!";
-        cluster.sh(&shop, script).fails(1, &["the terminal was closed"]);
-        assert_eq!(cluster.sh(&shop, "floe job inspect web").json()["Job"]["Stop"], false);
+        let script = format!(
+            "sed s/data:/newer:/ jobs.nix >new.nix; {FLOE} deploy -upgrade data new.nix >log & \
+            until grep Started log; do kill -0 $!; sleep 1; done; kill -HUP $!; wait $!"
+        );
+        cluster.sh(&shop, &script).fails(1, &["the terminal was closed"]);
+        assert_eq!(cluster.sh(&shop, "floe job inspect shop").json()["Job"]["Stop"], false);
     });
 }

@@ -275,6 +275,8 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
         )));
     }
     check_live_copy(&state, &volume, force)?;
+    // A revoked node does not return.
+    let force = force || (volume.is_named() && state.is_agent_revoked(volume.node_id.as_str()));
     let (agent, server, location) = (ctx.agent.clone(), ctx.server()?.clone(), views::location(&volume));
     let index = run_detached(async move {
         if state.host_volume(&volume.id).is_some() {
