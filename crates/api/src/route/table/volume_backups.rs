@@ -28,8 +28,9 @@ routes! {
         types::VolumeMoveRequest => types::VolumeOperationDetails, [restricted, slow, idempotent], volume_backups::start::relocate().await;
 
     /// Delete the old copy of a moved volume, or an unused named volume, with its data. `force` drops the record if the node is gone.
+    /// `unlisted` is for a named volume that jobs only read, which is not listed once they have stopped.
     PurgeVolume: Put "/v1/volumes/purge", Namespace(Cap::HostVolumeDelete), Server,
-        types::VolumePurgeRequest => types::VolumeLocation, [restricted, slow, query("force:bool")], volume_backups::start::purge().await;
+        types::VolumePurgeRequest => types::VolumeLocation, [restricted, slow, query("force:bool unlisted:bool")], volume_backups::start::purge().await;
 
     /// Use a volume as it is, although its data is missing or superseded. Also needs `submit-job` and, for a host volume, `mount-readwrite`.
     AcceptVolume: Put "/v1/volumes/accept", Namespace(Cap::HostVolumeDelete), Server,

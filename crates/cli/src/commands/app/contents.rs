@@ -141,5 +141,5 @@ async fn delete_volume(client: &ApiClient, volume: &VolumeLocation) -> Result<()
         return client.call(endpoint::DeleteHostVolume(volume.volume_id.to_string()), &[], &()).await.map(drop);
     }
     let volume = VolumeSelector { name: volume.name.clone(), kind: volume.kind.clone(), node: volume.node_id.to_string() };
-    client.call(endpoint::PurgeVolume, &[], &VolumePurgeRequest { volume }).await.map(drop)
+    client.call(endpoint::PurgeVolume, &[("unlisted", "true".to_owned())], &VolumePurgeRequest { volume }).await.map(drop)
 }

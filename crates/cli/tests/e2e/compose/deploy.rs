@@ -282,3 +282,16 @@ fn a_private_key_keeps_its_mode_in_a_new_job() {
         assert_eq!(seen(), "600:101\nprivate\n");
     });
 }
+
+#[test]
+fn a_stage_is_removed_with_the_files_that_it_only_read() {
+    world(|world| {
+        let site = Site::start(world);
+        site.write("shop", "services: { web: { BASE, volumes: ['./init:/init:ro'] } }");
+        site.sh("shop", "mkdir init; touch init/file; floe deploy -stage qa").ok();
+        let copy = site.agent.data().join("named_volumes/qa/shop_path.init");
+        assert!(copy.exists());
+        site.sh("shop", "floe stage remove -yes qa").ok();
+        assert!(!copy.exists());
+    });
+}

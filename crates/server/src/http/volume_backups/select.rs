@@ -99,6 +99,23 @@ pub(super) fn volume(state: &State, namespace: &Namespace, selector: &VolumeSele
     }
 }
 
+/// A named volume on the selected node, of which the state may have no record.
+pub(super) fn unlisted(state: &State, namespace: &Namespace, selector: &VolumeSelector) -> Result<KnownVolume, Failure> {
+    if selector.kind != VolumeKind::Named.as_str() || selector.node.is_empty() || !floe_model::container::is_valid_name(&selector.name) {
+        return Err(Failure::bad("unlisted needs a named volume and its node"));
+    }
+    let node = node(state, &selector.node)?;
+    let volume = VolumeRef {
+        namespace: namespace.clone(),
+        kind: VolumeKind::Named,
+        name: selector.name.clone(),
+        node_id: node.id.clone(),
+        node_name: node.name.clone(),
+        ..VolumeRef::default()
+    };
+    Ok(state.known_volume(&volume.key()).unwrap_or(KnownVolume { volume, ..KnownVolume::default() }))
+}
+
 /// Checks the permission that a job needs to mount the volume, so that a backup gives no access that a job would not.
 pub(super) fn check_mount(ctx: &Ctx, volume: &VolumeRef, read_only: bool) -> Result<(), Failure> {
     // Policies name the volumes of `per_alloc` without their index.

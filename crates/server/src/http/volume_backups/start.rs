@@ -253,7 +253,10 @@ pub(in crate::http) fn check_live_copy(state: &State, volume: &VolumeRef, force:
 pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumePurgeRequest>(ctx).await?;
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
-    let known = select::volume(&state, &namespace, &request.volume, true)?;
+    let known = match select::volume(&state, &namespace, &request.volume, true) {
+        Err(_) if ctx.query.flag("unlisted").map_err(Failure::bad)? => select::unlisted(&state, &namespace, &request.volume)?,
+        found => found?,
+    };
     let volume = known.volume.clone();
     if let Some(operation) = &known.operation {
         let operation = format!("{} {}", operation.kind, floe_model::ids::short(&operation.id));
