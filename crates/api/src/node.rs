@@ -29,6 +29,9 @@ use floe_model::{AllocId, HostVolume, NodeId, phrase::Phrase};
 use futures::{future::BoxFuture, stream::BoxStream};
 use std::collections::BTreeMap;
 
+/// The attribute of nodes that take `uid`, `gid` and `exec` in a `tmpfs` entry.
+pub const TMPFS_OPTIONS_ATTRIBUTE: &str = "driver.docker.tmpfs_options";
+
 /// A task's output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {

@@ -35,6 +35,7 @@ impl ContainerPolicy {
         let flags = [
             (requirements::EXTENDED_CONFIG, true),
             (compose::COMPOSE_ATTRIBUTE, true),
+            (floe_api::node::TMPFS_OPTIONS_ATTRIBUTE, true),
             (moved_ports::NODE_ATTRIBUTE, true),
             (requirements::UNCONFINED, self.unconfined),
             (requirements::NVIDIA_RUNTIME, self.nvidia_runtime),

@@ -23,6 +23,8 @@ pub(crate) enum Origin {
     /// A normalized path on the caller's machine, relative to the project unless it starts with `~`.
     Project(String),
     Tmpfs {
+        /// The options that a `mount` block lacks.
+        further: Vec<String>,
         size: Option<u64>,
         mode: Option<u32>,
     },
@@ -62,7 +64,7 @@ impl Origin {
 impl Mount {
     /// Takes `volumes` and `tmpfs`.
     pub(crate) fn take_all(fields: &mut Fields, project: &Project<'_>, out: &mut Conversion) -> Result<Vec<Self>, Error> {
-        let mut all: Vec<Self> = fields.list("tmpfs").iter().map(|node| Self::tmpfs(node, out)).collect::<Result<_, _>>()?;
+        let mut all: Vec<Self> = fields.list("tmpfs").iter().map(|node| Self::tmpfs(node, project, out)).collect::<Result<_, _>>()?;
         for node in fields.list("volumes") {
             all.extend(if node.is_map() { Self::long(node, project, out)? } else { Some(Self::short(&node, project, out)?) });
         }
@@ -81,18 +83,22 @@ impl Mount {
         matches!(&self.origin, Origin::Node(path) if ["/docker.sock", "/podman.sock"].iter().any(|name| path.ends_with(name)))
     }
 
-    fn tmpfs(node: &Node, out: &mut Conversion) -> Result<Self, Error> {
+    fn tmpfs(node: &Node, project: &Project<'_>, out: &mut Conversion) -> Result<Self, Error> {
         let (target, options) = node.str()?.split_once(':').unwrap_or((node.str()?, ""));
         let (mut size, mut mode) = (None, None);
+        let mut further = Vec::new();
+        let takes_further = project.input.facts.has_tmpfs_options;
         let value = |text: &str| Node { path: node.path.clone(), value: crate::node::Value::Text(crate::node::Text::plain(text)) };
         for option in options.split(',').filter(|option| !["", "rw", "nosuid", "nodev", "noexec"].contains(option)) {
             match option.split_once('=') {
                 Some(("size", text)) if out.options.is_strict || value(text).bytes().is_ok() => size = Some(value(text).bytes()?),
                 Some(("mode", text)) => mode = Some(value(&format!("0{text}")).mode()?),
+                Some(("uid" | "gid", id)) if takes_further && id.parse::<u32>().is_ok() => further.push(option.to_owned()),
+                None if takes_further && option == "exec" => further.push(option.to_owned()),
                 _ => out.skip(&node.path, format!("the option {option}")),
             }
         }
-        Ok(Self { path: node.path.clone(), origin: Origin::Tmpfs { size, mode }, target: normalize(target), ..Self::default() })
+        Ok(Self { path: node.path.clone(), origin: Origin::Tmpfs { size, mode, further }, target: normalize(target), ..Self::default() })
     }
 
     fn short(node: &Node, project: &Project<'_>, out: &mut Conversion) -> Result<Self, Error> {
@@ -126,7 +132,9 @@ impl Mount {
         let mut origin = match kind.as_str() {
             "bind" => Origin::of_path(&fields.required("source")?, project.input),
             "volume" => Origin::of_volume(&fields.string("source")?.unwrap_or_default(), project, &fields.path)?,
-            "tmpfs" => Origin::Tmpfs { size: tmpfs.parse("size", Node::bytes)?, mode: tmpfs.parse("mode", Node::mode)? },
+            "tmpfs" => {
+                Origin::Tmpfs { further: Vec::new(), size: tmpfs.parse("size", Node::bytes)?, mode: tmpfs.parse("mode", Node::mode)? }
+            }
             _ => {
                 out.refuse(&fields.path, format!("a mount of type {kind} is not supported"));
                 return Ok(None);

@@ -186,6 +186,9 @@ pub struct Tmpfs {
     pub bytes: Option<u64>,
     /// Permission bits.
     pub mode: u32,
+    /// Further mount options: `exec`, `uid=N` and `gid=N`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
 }
 
 /// A per-process resource limit, as set by `ulimit`.

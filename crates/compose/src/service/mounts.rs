@@ -53,6 +53,7 @@ pub(super) fn rendered(source: &str, target: &str, is_read_only: bool) -> Block 
 impl Service<'_> {
     pub(super) fn mounts(&mut self) {
         let mut created = Vec::new();
+        let mut tmpfs = Vec::new();
         for mount in &self.outline.mounts {
             match &mount.origin {
                 Origin::Anonymous => {
@@ -64,7 +65,13 @@ impl Service<'_> {
                 Origin::Share(name, share) => self.share(mount, name, share),
                 Origin::Node(path) => self.host_path(mount, path, &mut created),
                 Origin::Project(path) => self.project_path(mount, path),
-                Origin::Tmpfs { size, mode } => {
+                Origin::Tmpfs { size, mode, further } if !further.is_empty() => {
+                    let mut options = further.clone();
+                    options.extend(size.map(|size| format!("size={size}")));
+                    options.extend(mode.map(|mode| format!("mode={mode:o}")));
+                    tmpfs.push(format!("{}:{}", mount.target, options.join(",")));
+                }
+                Origin::Tmpfs { size, mode, .. } => {
                     let (mut block, mut options) = (mount.block("tmpfs", ""), Block::new("tmpfs_options"));
                     size.iter().for_each(|size| options.set("size", size));
                     mode.iter().for_each(|mode| options.set("mode", mode));
@@ -74,6 +81,7 @@ impl Service<'_> {
             }
         }
         self.set_list("volumes", &created);
+        self.set_list("tmpfs", &tmpfs);
     }
 
     fn volume(&mut self, mount: &Mount, source: &str, files: Option<String>) {

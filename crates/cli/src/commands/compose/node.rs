@@ -126,6 +126,13 @@ impl Target {
         }
     }
 
+    pub(super) fn has_tmpfs_options(&self) -> bool {
+        match &self.node {
+            Some(node) => node.attributes.contains_key(floe_api::node::TMPFS_OPTIONS_ATTRIBUTE),
+            None => self.previous.iter().flat_map(tasks).any(|task| task.config.contains_key("tmpfs")),
+        }
+    }
+
     fn has_open_guarded_port(&self, jobs: &[Job]) -> bool {
         !self.guards_on_loopback()
             && jobs

@@ -293,8 +293,8 @@ fn hosts(extra: &[String], node: &str) -> Result<Option<String>, String> {
 /// Parses `path` or `path:size=64m,mode=1777`.
 fn tmpfs(text: &str) -> Result<Tmpfs, String> {
     let (path, options) = text.split_once(':').unwrap_or((text, ""));
-    let mut tmpfs = Tmpfs { destination: PathBuf::from(path), bytes: None, mode: MAX_TMPFS_MODE };
-    let bad = |option: &str| format!("config: tmpfs: {option:?} of {path} is not supported; use size or mode");
+    let mut tmpfs = Tmpfs { destination: PathBuf::from(path), bytes: None, mode: MAX_TMPFS_MODE, options: Vec::new() };
+    let bad = |option: &str| format!("config: tmpfs: {option:?} of {path} is not supported; use size, mode, uid, gid or exec");
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
             Some(("size", value)) => {
@@ -303,7 +303,9 @@ fn tmpfs(text: &str) -> Result<Tmpfs, String> {
             Some(("mode", value)) => {
                 tmpfs.mode = u32::from_str_radix(value, 8).ok().filter(|m| *m <= MAX_TMPFS_MODE).ok_or_else(|| bad(option))?
             }
-            // These are always in effect.
+            Some(("uid" | "gid", id)) if id.parse::<u32>().is_ok() => tmpfs.options.push(option.to_owned()),
+            None if option == "exec" => tmpfs.options.push(option.to_owned()),
+            // These are the defaults.
             None if ["rw", "nosuid", "nodev", "noexec"].contains(&option) => {}
             _ => return Err(bad(option)),
         }
