@@ -44,7 +44,7 @@ def expect(found: object, wanted: object, what: str) -> None:
 
 
 def sh(line: str, directory: Path = Path(), status: int = 0) -> str:
-    command = ["timeout", "180", "sh", "-ec", line]
+    command = ["timeout", "600", "sh", "-ec", line]
     result = subprocess.run(command, cwd=directory, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     if result.returncode != status:
         raise Failure(f"`{line}` exited with {result.returncode}:\n{result.stdout}")
@@ -105,18 +105,24 @@ def install(work: Path, floe: Path) -> None:
     for name, text in files.items():
         (work / name).write_text(text)
     sh("chmod 600 password; bin/floe server keyring-key -out kek", work)
+    add_images(work, HERE / "images")
+
+
+def add_images(work: Path, recipe: Path, *inputs: Path) -> None:
+    """Adds the images of a directory with a `base` and a `Containerfile` to the registry. `base` also gets the inputs."""
 
     def base() -> None:
-        subprocess.run([HERE / "images/base", work / "images/root"], check=True)
+        subprocess.run([recipe / "base", work / "images/root", *inputs], check=True)
 
     def images() -> None:
         print("building the images", flush=True)
-        shutil.copytree(HERE / "images", work / "images")
-        cached(work / "images/root", [HERE / "images/base"], base)
+        shutil.copytree(recipe, work / "images")
+        cached(work / "images/root", [recipe / "base", *inputs], base)
         expect(boot(work, "images"), True, "the images are built")
         sh("rm -r podman images", work)
 
-    cached(work / "registry", sorted((HERE / "images").iterdir()), images)
+    # The archive has the whole registry, and so the common images too.
+    cached(work / "registry", sorted({*(HERE / "images").iterdir(), *recipe.iterdir(), *inputs}), images)
 
 
 def cached(directory: Path, recipe: list[Path], build: Callable[[], None]) -> None:
@@ -130,8 +136,8 @@ def cached(directory: Path, recipe: list[Path], build: Callable[[], None]) -> No
     sh(f"tar --numeric-owner -cf '{archive}'.$$ {directory.name}; mv '{archive}'.$$ '{archive}'", directory.parent)
 
 
-def boot(work: Path, *arguments: str) -> bool:
-    """Runs `run --inside` in new namespaces. When it exits, the kernel kills their processes, and drops their mounts and links."""
+def boot(work: Path, *arguments: str, program: str = "run") -> bool:
+    """Runs `PROGRAM --inside` in new namespaces. When it exits, the kernel kills their processes, and drops their mounts and links."""
     environment = {
         "PATH": f"{work}/bin:{os.environ['PATH']}:/usr/sbin",
         "HOME": str(work),
@@ -144,7 +150,7 @@ def boot(work: Path, *arguments: str) -> bool:
     }
     unshare = ["unshare", "--net", "--mount", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec", BOOT, "sh"]
     try:
-        return subprocess.run([*unshare, HERE / "run", "--inside", *arguments], cwd=work, env=environment).returncode == 0
+        return subprocess.run([*unshare, HERE / program, "--inside", *arguments], cwd=work, env=environment).returncode == 0
     finally:
         eventually(lambda: remove_cgroups(f"{work.name}.slice"))
 
@@ -169,6 +175,19 @@ def start_node() -> None:
     spawn("caddy run --resume --config start.json", "caddy")
     spawn("floe agent -config agent.json")
     eventually(lambda: expect([node["Status"] for node in api("nodes")], ["ready"], "the node"))
+
+
+def add_certificate(host: str) -> None:
+    """Gives ingress the self-signed certificate HOST.pem."""
+    sh(f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={host} -addext subjectAltName=DNS:{host} -keyout {host}.key -out {host}.pem")
+    sh(f"floe var put floe/ingress/{host.replace('.', '~')} certificate=@{host}.pem key=@{host}.key")
+
+
+def keep_logs(work: Path) -> None:
+    if logs := os.environ.get("FLOE_COMPOSE_LOGS"):
+        os.makedirs(logs, exist_ok=True)
+        for log in work.glob("*.log"):
+            shutil.copy(log, logs)
 
 
 def build_images() -> None:
