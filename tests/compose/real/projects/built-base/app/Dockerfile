@@ -1,0 +1,2 @@
+FROM shop-base
+RUN cp /version /copy

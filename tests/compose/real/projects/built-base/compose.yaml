@@ -1,0 +1,3 @@
+services:
+  app: {build: app, depends_on: [base]}
+  base: {build: base, image: shop-base}

@@ -1,0 +1,2 @@
+FROM wordpress:6
+COPY footer.php wp-content/mu-plugins/

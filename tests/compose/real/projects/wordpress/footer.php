@@ -1,0 +1,2 @@
+<?php
+add_action('wp_footer', fn() => print 'footer-1');
