@@ -119,11 +119,14 @@ mod slow {
 
     #[test]
     fn seeds() {
-        let seeds = env::var("FLOE_SEQUENCE_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
-        let (first, end) = seeds.split_once("..").unwrap();
+        // Seed 14 is the first with dumps.
+        let seeds = env::var("FLOE_SEQUENCE_SEEDS").unwrap_or_else(|_| "0..3,14..15".to_owned());
+        let ranges = seeds.split(',').map(|range| range.split_once("..").unwrap());
         let sequences: Vec<_> = match env::var("FLOE_SEQUENCE") {
             Ok(text) => text.split(';').map(str::to_owned).collect(),
-            Err(_) => (first.parse().unwrap()..end.parse().unwrap()).map(|seed| generate(seed, LENGTH)).collect(),
+            Err(_) => {
+                ranges.flat_map(|(first, end)| first.parse().unwrap()..end.parse().unwrap()).map(|seed| generate(seed, LENGTH)).collect()
+            }
         };
         let queue = Mutex::new(sequences.iter());
         let passed = Mutex::new(Vec::new());
