@@ -81,6 +81,24 @@ pub struct PortableLayer {
 }
 
 impl PortableLayer {
+    /// Whether `accepts` holds for the first `N` bytes of any executable file.
+    ///
+    /// # Errors
+    /// If the layer cannot be read.
+    pub fn has_executable<const N: usize>(&self, mut accepts: impl FnMut([u8; N]) -> bool) -> io::Result<bool> {
+        for entry in tar::Archive::new(self.open()).entries()? {
+            let mut entry = entry?;
+            if entry.size() >= N as u64 && entry.header().mode()? & 0o111 != 0 {
+                let mut start = [0; N];
+                entry.read_exact(&mut start)?;
+                if accepts(start) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Reads the layer from its start.
     pub fn open(&self) -> Box<dyn Read + Send> {
         Box::new(Decompressor::new(self.span.clone(), self.format))

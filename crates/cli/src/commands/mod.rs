@@ -34,6 +34,7 @@ mod origin;
 mod plan;
 mod pool_scaling;
 mod problems;
+mod program_format;
 mod project;
 mod proxy;
 mod reasons;

@@ -5,6 +5,7 @@ use super::{
     host::BuildHost,
     nix,
 };
+use crate::commands::program_format::{ARCHITECTURES, Format, parse_format};
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use std::{
@@ -13,9 +14,6 @@ use std::{
     io::Read,
     path::{Path, PathBuf},
 };
-
-/// Each architecture's name in node attributes, its name in Nix systems, and its ELF machine number.
-const ARCHITECTURES: [(&str, &str, u16); 3] = [("amd64", "x86_64", 62), ("arm64", "aarch64", 183), ("riscv64", "riscv64", 243)];
 
 /// The architectures of the nodes, commonest first. Empty if no agent responds, so that a job can be validated without a cluster.
 pub(super) async fn of_nodes(client: &ApiClient) -> anyhow::Result<Vec<String>> {
@@ -102,28 +100,10 @@ fn first_programs_on(host: &BuildHost, places: &[&str]) -> anyhow::Result<Vec<(F
     Ok(programs)
 }
 
-/// The format of a compiled program.
-#[derive(Debug, PartialEq)]
-enum Format {
-    /// A Linux program for this architecture.
-    Elf(&'static str),
-    MachO,
-}
-
 fn read_format(file: &Path) -> Option<Format> {
     let mut header = [0; 20];
     File::open(file).ok()?.read_exact(&mut header).ok()?;
     parse_format(header)
-}
-
-fn parse_format(header: [u8; 20]) -> Option<Format> {
-    match header {
-        [0x7f, b'E', b'L', b'F', .., low, high] => {
-            ARCHITECTURES.iter().find(|(.., machine)| *machine == u16::from_le_bytes([low, high])).map(|(name, ..)| Format::Elf(name))
-        }
-        [0xcf, 0xfa, 0xed, 0xfe, ..] => Some(Format::MachO),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Builds images with this machine's Docker or Podman.
 
 use super::LocalImage;
-use crate::{args::image::Engine, output};
+use crate::{args::image::Engine, compat, output};
 use anyhow::{Context, ensure};
 use floe_compose::Build;
 use std::{
@@ -90,6 +90,10 @@ impl Builder {
         let mut image = image?.named(&build.pushed_name)?;
         if let Err(error) = untagged {
             output::warning(&format!("the tag {own_tag} was not removed: {error:#}"));
+        }
+        // Nodes can emulate another architecture, and earlier releases did not ask.
+        if !compat::keeps(compat::Release::V0_4) {
+            image.check_programs().await?;
         }
         image.label = format!("{} in {program}", lasting_tag(build));
         Ok(image)

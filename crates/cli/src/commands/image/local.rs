@@ -5,6 +5,7 @@ use super::{
     source::{Opened, Source},
 };
 use crate::args::image::Engine;
+use crate::commands::program_format::{Format, parse_format};
 use crate::commands::upload::{self, LocalBlob, Push, Pushed};
 use crate::output::{self, Progress};
 use anyhow::{Context, anyhow};
@@ -104,6 +105,30 @@ impl LocalImage {
     /// The pinned reference, `images.floe/NAME:TAG@sha256:MANIFEST`.
     pub(crate) fn reference(&self) -> String {
         format!("{}@{}", self.name_or_fallback().reference(), Digest::of(&self.image.manifest))
+    }
+
+    /// Fails if all of its programs are for other architectures. A builder states the platform that it was asked for, whatever the base is.
+    pub(super) async fn check_programs(&self) -> anyhow::Result<()> {
+        let layers = self.image.layers.clone();
+        let wanted = self.architecture().to_owned();
+        let check = move || {
+            let mut foreign = None;
+            let mut is_native = |header| {
+                let Some(Format::Elf(name)) = parse_format(header) else { return false };
+                foreign = Some(name);
+                name == wanted
+            };
+            for layer in layers {
+                if layer.has_executable(&mut is_native)? {
+                    return Ok(());
+                }
+            }
+            let Some(name) = foreign else { return Ok(()) };
+            anyhow::bail!(
+                "its programs are for linux/{name}, not for linux/{wanted}, so nothing was deployed; check FROM and its --platform"
+            )
+        };
+        tokio::task::spawn_blocking(check).await?
     }
 
     /// Writes an OCI layout, and returns the manifest's digest.
