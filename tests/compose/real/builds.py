@@ -1,6 +1,7 @@
 """A deploy runs exactly what it built, and a bad build changes nothing."""
 
 import platform
+from pathlib import Path
 
 from machine import REGISTRY, eventually, expect
 
@@ -61,8 +62,11 @@ def bad_input(name: str) -> None:
 def architecture() -> None:
     project = serving("architecture", "site")
     image = f"{REGISTRY}/foreign:1"
-    other = "arm64" if platform.machine() == "x86_64" else "amd64"
-    (project.path / "foreign").write_text("FROM scratch\nCOPY version /")
+    other, elf_machine = ("arm64", 183) if platform.machine() == "x86_64" else ("amd64", 62)
+    program = bytearray(Path("/bin/sh").read_bytes())
+    program[18] = elf_machine
+    (project.path / "sh").write_bytes(program)
+    (project.path / "foreign").write_text("FROM scratch\nCOPY --chmod=755 sh /bin/")
     project.sh(f"docker build --file foreign --platform linux/{other} --tag {image} --push .")
     project.edit("compose.yaml", "build: .", f"image: {image}")
     refused(project, other)
@@ -70,4 +74,4 @@ def architecture() -> None:
     project.edit("Dockerfile", "busybox:1", image)
     refused(project, "no match for platform")
     project.edit("Dockerfile", "FROM", f"FROM --platform=linux/{other}")
-    refused(project, other)
+    refused(project, f"programs are for linux/{other}")

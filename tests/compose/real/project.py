@@ -63,7 +63,8 @@ class Docker(Project):
     engine = "docker"
 
     def up(self) -> str:
-        return self.sh("docker compose up --detach --build --remove-orphans")
+        # An attestation gives each build a new image ID, for which Compose replaces the container.
+        return self.sh("BUILDX_NO_DEFAULT_ATTESTATIONS=1 docker compose up --detach --build --remove-orphans")
 
     def instances(self) -> set[tuple[str, str]]:
         words = self.sh("docker compose ps --format '{{.Service}} {{.ID}}'").split()
