@@ -232,7 +232,9 @@ fn a_build_block_is_checked_and_only_a_deploy_takes_it() {
         ] {
             let file =
                 world.file("app/jobs.nix", format!("{{ job.web.group.g.task.t = {{ driver = \"docker\"; config = {{ {keys} }}; }}; }}"));
-            world.floe(&command.split(' ').chain(file.to_str()).collect::<Vec<_>>()).fails(code, &[message]);
+            let outcome = world.floe(&command.split(' ').chain(file.to_str()).collect::<Vec<_>>());
+            assert!(!outcome.stderr.contains("registry") && !outcome.stderr.contains("not supported"), "{}", outcome.stderr);
+            outcome.fails(code, &[message]);
         }
     });
 }

@@ -27,6 +27,8 @@ pub(super) fn key(r: &mut Report, group: &TaskGroup, task: &Task, (key, value): 
         | "pids_limit" | "cpu_hard_limit" | "cpu_cfs_period" | "memory_hard_limit" | "group_add" | "labels" | "init" | "privileged"
         | "oom_score_adj" | "auth_soft_fail" => {}
         "cap_add" | "ports" | "interactive" | "tty" | "load" | "memory_reservation" | "arch" | "container_exists_attempts" => {}
+        // Validation refuses it, with better advice.
+        crate::container::BUILD_KEY => {}
         "auth" => blocks(value)
             .for_each(|block| r.within(key, |r| refuse_unknown_keys(r, block, &["username", "password", "server_address", "email"]))),
         "volumes" => {

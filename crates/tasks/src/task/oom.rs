@@ -5,6 +5,7 @@ use crate::events;
 use floe_model::{
     Nanos, Task, TaskState, Timestamp, Value,
     alloc::{TaskEvent, event},
+    container::compose::Compose,
     resources::DEFAULT_MEMORY_MB,
 };
 
@@ -19,7 +20,7 @@ pub(super) fn memory_limit(task: &Task) -> Option<(&'static str, i64)> {
     let resources = task.resources.as_ref()?;
     let keys = [
         (MEMORY_KEY, resources.memory_mb),
-        ("resources.memory_max", resources.memory_max_mb),
+        (if Compose::of(task).is_some() { "mem_limit" } else { "resources.memory_max" }, resources.memory_max_mb),
         ("memory_hard_limit", task.config.get("memory_hard_limit").and_then(Value::as_i64)),
     ];
     let highest = keys.into_iter().filter_map(|(key, value)| Some((key, value?))).max_by_key(|(_, value)| *value);

@@ -62,7 +62,7 @@ impl Dockerfiles {
                     let recipe = Recipe::parse(&block, task, &directory, architecture);
                     let recipe = recipe.with_context(|| format!("job {:?} -> task {:?} -> config: build", job.id, task.name))?;
                     let name = format!("{}:latest", app.unwrap_or("build"));
-                    task.config.insert("image".to_owned(), format!("localhost/{name}").into());
+                    task.config.insert("image".to_owned(), format!("unbuilt.invalid/{name}").into());
                     self.targets.push(Target { job: job.id.clone(), task: position, name, recipe, image: None });
                 }
                 position += 1;
