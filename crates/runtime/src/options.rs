@@ -50,6 +50,9 @@ pub struct ContainerOptions {
     /// The task's process waits for a signal instead of executing the program. The container is then only there for exec sessions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub idle: bool,
+    /// `exec`, `uid=N` and `gid=N` of each tmpfs. They are here because earlier releases reject unknown fields in the mount itself.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tmpfs: BTreeMap<PathBuf, Vec<String>>,
 }
 
 /// A journald destination.

@@ -186,9 +186,6 @@ pub struct Tmpfs {
     pub bytes: Option<u64>,
     /// Permission bits.
     pub mode: u32,
-    /// Further mount options: `exec`, `uid=N` and `gid=N`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub options: Vec<String>,
 }
 
 /// A per-process resource limit, as set by `ulimit`.
@@ -535,6 +532,12 @@ mod tests {
         assert_eq!(serde_json::to_string(&serde_json::from_str::<Bind>(bind).unwrap()).unwrap(), bind);
         let image = r#"{"layers":["/l"],"scratch":"/s","read_only":false,"shm_bytes":1,"tmpfs":[],"sysctls":{}}"#;
         assert_eq!(serde_json::to_string(&serde_json::from_str::<ImageRoot>(image).unwrap()).unwrap(), image);
+    }
+
+    #[test]
+    fn options_may_be_missing_or_unknown() {
+        assert_eq!(serde_json::from_str::<ContainerOptions>(r#"{"later":1}"#).unwrap(), ContainerOptions::default());
+        assert!(!serde_json::to_string(&ContainerOptions::default()).unwrap().contains("tmpfs"));
     }
 
     #[test]

@@ -360,7 +360,7 @@ fn mounts(spec: &TaskSpec, nodes: &[CreatedNode<'_>]) -> Result<Vec<Mount>, OciS
     });
     let tmpfs_mounts = spec.image.iter().flat_map(|image| &image.tmpfs).map(|tmpfs| {
         let mut options = vec!["nosuid".to_owned(), "nodev".to_owned(), "noexec".to_owned(), format!("mode={:o}", tmpfs.mode)];
-        options.extend(tmpfs.options.iter().cloned());
+        options.extend(spec.options.tmpfs.get(&tmpfs.destination).into_iter().flatten().cloned());
         options.extend(tmpfs.bytes.map(|bytes| format!("size={bytes}")));
         MountBuilder::default().destination(&tmpfs.destination).typ("tmpfs").source("tmpfs").options(options).build()
     });

@@ -140,7 +140,7 @@ fn read_only_root_keeps_task_dirs_writable() {
     let text = output("readonly", script, |s| {
         let image = s.image.as_mut().unwrap();
         image.read_only = true;
-        image.tmpfs.push(Tmpfs { destination: "/scratch".into(), bytes: Some(1 << 20), mode: 0o1777, options: Vec::new() });
+        image.tmpfs.push(Tmpfs { destination: "/scratch".into(), bytes: Some(1 << 20), mode: 0o1777 });
     });
     assert_eq!(text.matches("Read-only file system").count(), 3, "{text}");
     assert!(text.contains("fine"), "{text}");

@@ -91,7 +91,7 @@ pub(super) async fn prepare(
     let target = node::Target::choose(client, draft.node.clone(), &jobs, &running).await?;
     report::refuse(&draft, target.obstacles(&jobs))?;
     facts.guards_on_loopback = target.guards_on_loopback();
-    facts.has_tmpfs_options = target.has_tmpfs_options();
+    facts.has_tmpfs_options = target.has_tmpfs_options(client).await?;
     output::line(format!("Compose project {app:?} on node {}", target.name));
     // Images are looked up in a namespace, so a new one is created on the strength of the draft. A plan borrows another.
     let mut lookup = client.clone();

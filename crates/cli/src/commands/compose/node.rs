@@ -126,10 +126,17 @@ impl Target {
         }
     }
 
-    pub(super) fn has_tmpfs_options(&self) -> bool {
-        match &self.node {
-            Some(node) => node.attributes.contains_key(floe_api::node::TMPFS_OPTIONS_ATTRIBUTE),
-            None => self.previous.iter().flat_map(tasks).any(|task| task.config.contains_key("tmpfs")),
+    /// Until an upgrade is final, the node may go back to a release that would not start such a task.
+    pub(super) async fn has_tmpfs_options(&self, client: &ApiClient) -> Result<bool, ApiError> {
+        const SINCE: u32 = 16;
+        let is_in_use = self.previous.iter().flat_map(tasks).any(|task| task.config.contains_key("tmpfs"));
+        let Some(node) = &self.node else { return Ok(is_in_use) };
+        if !node.attributes.contains_key(floe_api::node::TMPFS_OPTIONS_ATTRIBUTE) {
+            return Ok(false);
+        }
+        match client.call(endpoint::UpgradeStatus, &[], &()).await {
+            Err(ApiError::Refused { .. }) => Ok(is_in_use),
+            status => Ok(status?.value.cluster_version >= SINCE),
         }
     }
 

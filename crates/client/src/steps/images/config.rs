@@ -201,6 +201,11 @@ impl Config {
         }
         draft.dns = Some(self.dns.clone()).filter(|dns| *dns != DnsConfig::default());
         spec.hosts = hosts(&self.extra_hosts, &host.address())?;
+        for (path, options) in self.tmpfs.iter().filter_map(|text| text.split_once(':')) {
+            for option in options.split(',').filter(|option| is_passed_on(option)) {
+                spec.options.tmpfs.entry(path.into()).or_default().push(option.to_owned());
+            }
+        }
         spec.image = Some(ImageRoot {
             layers: image.layers.clone(),
             scratch: scratch_dir(&host.paths, &alloc.id, &draft.task.name),
@@ -290,10 +295,15 @@ fn hosts(extra: &[String], node: &str) -> Result<Option<String>, String> {
     Ok(Some(lines).filter(|lines| !lines.is_empty()))
 }
 
+/// Whether an option of a tmpfs goes to the kernel as it is.
+fn is_passed_on(option: &str) -> bool {
+    option == "exec" || matches!(option.split_once('='), Some(("uid" | "gid", id)) if id.parse::<u32>().is_ok())
+}
+
 /// Parses `path` or `path:size=64m,mode=1777`.
 fn tmpfs(text: &str) -> Result<Tmpfs, String> {
     let (path, options) = text.split_once(':').unwrap_or((text, ""));
-    let mut tmpfs = Tmpfs { destination: PathBuf::from(path), bytes: None, mode: MAX_TMPFS_MODE, options: Vec::new() };
+    let mut tmpfs = Tmpfs { destination: PathBuf::from(path), bytes: None, mode: MAX_TMPFS_MODE };
     let bad = |option: &str| format!("config: tmpfs: {option:?} of {path} is not supported; use size, mode, uid, gid or exec");
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
@@ -303,8 +313,7 @@ fn tmpfs(text: &str) -> Result<Tmpfs, String> {
             Some(("mode", value)) => {
                 tmpfs.mode = u32::from_str_radix(value, 8).ok().filter(|m| *m <= MAX_TMPFS_MODE).ok_or_else(|| bad(option))?
             }
-            Some(("uid" | "gid", id)) if id.parse::<u32>().is_ok() => tmpfs.options.push(option.to_owned()),
-            None if option == "exec" => tmpfs.options.push(option.to_owned()),
+            _ if is_passed_on(option) => {}
             // These are the defaults.
             None if ["rw", "nosuid", "nodev", "noexec"].contains(&option) => {}
             _ => return Err(bad(option)),

@@ -33,7 +33,7 @@ pub(super) fn mount(fields: &Value, env: &TaskEnv) -> Result<MountBlock, String>
         let mode = number("mode")
             .map(|value| value.as_u64().filter(|m| *m <= u64::from(MAX_TMPFS_MODE)).ok_or("mode must be a number up to 1023"));
         let mode = mode.transpose()?.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(MAX_TMPFS_MODE);
-        return Ok(MountBlock::Tmpfs(Tmpfs { destination: PathBuf::from(destination), bytes, mode, options: Vec::new() }));
+        return Ok(MountBlock::Tmpfs(Tmpfs { destination: PathBuf::from(destination), bytes, mode }));
     }
     let read_only = fields.get("readonly") == Some(&Value::Bool(true));
     let options = fields.get("bind_options").map(block).transpose()?.flatten();
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(bind, MountBlock::Bind(BindMount::parse("local/a:/a:ro").unwrap()));
         let slave = parse(json!({ "type": "bind", "source": "/", "target": "/a", "bind_options": [{ "propagation": "rslave" }] })).unwrap();
         assert_eq!(slave, MountBlock::Bind(BindMount::parse("/:/a:rslave").unwrap()));
-        let memory = |bytes, mode| MountBlock::Tmpfs(Tmpfs { destination: "/t".into(), bytes, mode, options: Vec::new() });
+        let memory = |bytes, mode| MountBlock::Tmpfs(Tmpfs { destination: "/t".into(), bytes, mode });
         assert_eq!(parse(json!({ "type": "tmpfs", "target": "/t" })).unwrap(), memory(None, 0o1777));
         let options = json!([{ "size": 4096, "mode": 448 }]);
         assert_eq!(parse(json!({ "type": "tmpfs", "target": "/t", "tmpfs_options": options })).unwrap(), memory(Some(4096), 0o700));

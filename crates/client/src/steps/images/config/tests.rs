@@ -71,11 +71,8 @@ fn path_comes_from_the_image_unless_the_job_sets_it() {
 
 #[test]
 fn tmpfs_hosts_and_stop_signal_follow_docker_syntax() {
-    assert_eq!(tmpfs("/x").unwrap(), Tmpfs { destination: "/x".into(), bytes: None, mode: 0o1777, options: Vec::new() });
-    assert_eq!(
-        tmpfs("/x:size=2m,mode=700").unwrap(),
-        Tmpfs { destination: "/x".into(), bytes: Some(2 << 20), mode: 0o700, options: Vec::new() }
-    );
+    assert_eq!(tmpfs("/x").unwrap(), Tmpfs { destination: "/x".into(), bytes: None, mode: 0o1777 });
+    assert_eq!(tmpfs("/x:size=2m,mode=700").unwrap(), Tmpfs { destination: "/x".into(), bytes: Some(2 << 20), mode: 0o700 });
     assert!(tmpfs("/x:suid").unwrap_err().contains("\"suid\"") && tmpfs("/x:size=0").is_err() && tmpfs("/x:mode=7777").is_err());
     let hosts = |extra: &[&str]| hosts(&extra.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>(), "192.0.2.7");
     assert_eq!(hosts(&["db:10.0.0.1", "six:[::1]", "up:host-gateway"]).unwrap().unwrap(), "10.0.0.1 db\n::1 six\n192.0.2.7 up\n");
