@@ -60,7 +60,7 @@ pub(super) async fn command(client: &ApiClient, dead: &str, with: &str, is_confi
     ensure!(
         unsaved.is_empty(),
         "jobs still wait for these volumes; floe job status says how to start without one, and floe stage remove \
-         lets you deploy a stage anew:\n  {}",
+         lets you recreate a stage:\n  {}",
         unsaved.join("\n  ")
     );
     for job in loss.jobs.iter().filter(|job| job.job_type == JobType::Service) {

@@ -152,14 +152,14 @@ impl Target {
     /// Names the volumes that are on other nodes. The jobs must include those of their images.
     pub(super) fn missing_data(&self, jobs: &[Job], running: &Running, stage: Option<&str>) -> Option<String> {
         let flag = stage.map(|stage| format!(" -stage {stage}")).unwrap_or_default();
-        let anew = stage.map(|stage| format!(". To start the stage anew, run floe stage remove {stage}")).unwrap_or_default();
+        let hint = stage.map(|stage| format!(". To recreate the stage, run floe stage remove {stage}")).unwrap_or_default();
         let (name, data) = (&self.name, data(jobs, running));
         let elsewhere = data.iter().filter(|volume| !data.iter().any(|other| other.name == volume.name && other.node_name == *name));
         let volumes = Vec::from_iter(BTreeSet::from_iter(elsewhere.map(|volume| volume.name.as_str()))).join(" ");
         (!volumes.is_empty()).then(|| {
             format!(
                 "the project has data on another node: stop its jobs, and run floe volume move{flag} {volumes} {name}; if that node is lost, run \
-                 floe volume restore{flag} -to-node {name} {volumes}; then deploy again{anew}"
+                 floe volume restore{flag} -to-node {name} {volumes}; then deploy again{hint}"
             )
         })
     }
