@@ -49,6 +49,12 @@
     '')
   ];
 
+  # A host resets itself if its kernel or initrd fails. After a trial boot, that brings back the previous generation.
+  boot.kernelParams = [
+    "panic=30"
+    "boot.panic_on_fail"
+  ];
+
   # Keep /boot and the store from filling up.
   boot.loader.grub.configurationLimit = 10;
   boot.loader.systemd-boot.configurationLimit = 10;

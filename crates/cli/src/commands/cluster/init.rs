@@ -32,6 +32,8 @@ const DEFAULT: Template =
     template!("default": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "hardware/one.nix", "hardware/two.nix", "hardware/three.nix");
 const HETZNER: Template =
     template!("hetzner": "flake.nix", "hosts.nix", "common.nix", "jobs.nix", "cloud.nix", "dedicated.nix", "pool.nix");
+/// The same in both templates. A file that exists already is kept.
+const UPDATER: Template = template!("default": "floe-update.sh", ".github/workflows/floe-update.yml");
 
 pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
     let dir = std::path::absolute(&args.dir).with_context(|| format!("resolve {}", args.dir.display()))?;
@@ -45,7 +47,8 @@ pub(super) fn command(args: &ClusterInitArgs) -> anyhow::Result<ExitCode> {
         bail!("{} has the secrets of another cluster: choose another -name or -secrets-dir", store.dir.display());
     }
     let keys = ssh_keys(&args.ssh_key)?;
-    for (file, text) in template {
+    let updater = UPDATER.iter().filter(|(file, _)| dir.join(file).symlink_metadata().is_err());
+    for (file, text) in template.iter().chain(updater) {
         let path = dir.join(file);
         let written =
             fs::create_dir_all(path.parent().unwrap_or(&dir)).and_then(|()| fs::write(&path, fill_template(text, args, &name, &keys)));
