@@ -1,6 +1,7 @@
 """Runs inside a machine of the lane, and makes it what a configuration of NixOS says: files of /etc, units, users, firewall, programs.
 
 usage: guest.py boot            at boot, before anything of it starts: the configuration that the boot loader names, or else the base one
+       guest.py menu SYSTEM     writes the boot menu, with this configuration as its default
        guest.py switch SYSTEM   while it runs: another one of its configurations
 
 It does what NixOS' own programs are documented to do: a unit that changed is stopped and started, or restarted if it says X-StopIfChanged=false; one of
@@ -10,6 +11,7 @@ NAME/systems.json beside this file's copy, which the host made.
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -21,7 +23,9 @@ UNITS = Path("/etc/systemd/system")
 PROGRAMS = Path("/usr/local/bin")
 # What this program put there, to be taken away when a configuration does not have it any more.
 WRITTEN = Path("/var/lib/lane-written")
-BOOT_DEFAULT = Path("/boot/lane-default")
+BOOT_MENU = Path("/boot/grub/grub.cfg")
+GRUBENV = Path("/boot/grub/grubenv")
+EMPTY_GRUBENV = "# GRUB Environment Block\n".ljust(1024, "#")
 FAILED_UNITS = 4
 # How long switch-to-configuration waits for systemd before it looks for failed units.
 SETTLE_SECONDS = 0.25
@@ -169,11 +173,31 @@ def name_of_machine():
     return os.uname().nodename
 
 
+def write_menu(default: str) -> None:
+    """The parts of NixOS' GRUB menu that `floe cluster apply` reads."""
+    entries = {"default": toplevel(default)} | {link.name: link.resolve() for link in Path("/nix/var/nix/profiles").glob("system-*-link")}
+    BOOT_MENU.parent.mkdir(exist_ok=True)
+    BOOT_MENU.write_text("save_env next_entry\n" + "".join(f'menuentry "{title}" {{\n  linux init={path}/init quiet\n}}\n' for title, path in entries.items()))
+    if not GRUBENV.exists():
+        GRUBENV.write_text(EMPTY_GRUBENV)
+    os.sync()
+
+
+def take_boot_entry() -> str:
+    """The configuration to boot. As in GRUB, next_entry applies once."""
+    once = re.search(r"^next_entry=(.+)", GRUBENV.read_text(), re.MULTILINE)
+    GRUBENV.write_text(EMPTY_GRUBENV)
+    os.sync()
+    entries = dict(re.findall(r'"(.+)" {\n  linux init=(\S+)/init', BOOT_MENU.read_text()))
+    path = Path(entries[once[1] if once else "default"])
+    return "base" if path == toplevel("base") else path.name
+
+
 def boot(systems):
     Path("/nix/store").mkdir(parents=True, exist_ok=True)
     must("mount", "--bind", str(HERE / "store"), "/nix/store")
     has_boot_loader = systems["base"].get("useBootLoader", True)
-    name = BOOT_DEFAULT.read_text().strip() if has_boot_loader and BOOT_DEFAULT.exists() else "base"
+    name = take_boot_entry() if has_boot_loader and BOOT_MENU.exists() else "base"
     Path("/run/booted-system").symlink_to(toplevel(name))
     activate(name, systems[name])
     restrict_path()
@@ -227,6 +251,8 @@ def main(what, name="base"):
         sys.exit(f"lane: this machine has no configuration {name}; it has {', '.join(sorted(systems))}")
     if what == "boot":
         boot(systems)
+    elif what == "menu":
+        write_menu(name)
     else:
         switch(name, systems[name])
 

@@ -15,11 +15,12 @@ from .network import command
 
 HERE = Path(__file__).resolve().parent
 SWITCH = """#!/bin/sh
-# As NixOS' program of this name. The boot loader is one file that names the configuration to boot.
-case "$*" in test | boot | switch) ;; *) echo "usage: $0 test|boot|switch" >&2; exit 1 ;; esac
+# As NixOS' program of this name. guest.py is the boot loader.
+case "$*" in check | test | boot | switch) ;; *) echo "usage: $0 check|test|boot|switch" >&2; exit 1 ;; esac
 [ -f /etc/NIXOS ] || {{ echo "This is not a NixOS installation!" >&2; exit 1; }}
 bash -euo pipefail "${{0%/*}}/pre-switch-checks" "${{0%/bin/*}}" "$1" >&2 || exit 1
-[ "$1" = test ] || {{ echo {name} >/boot/lane-default && sync; }} || exit 1
+[ "$1" != check ] || exit 0
+[ "$1" = test ] || python3 /run/lane-system/guest.py menu {name} || exit 1
 [ "$1" = boot ] || exec python3 /run/lane-system/guest.py switch {name}
 """
 
@@ -62,6 +63,7 @@ def _machine(folder, systems):
         script.chmod(0o755)
         (inside / "bin/pre-switch-checks").write_text("\n".join(system["preSwitchChecks"]))
         (inside / "sw").symlink_to("/run/lane-path/system")
+        (inside / "init").touch()
         (inside / "nixos-version").write_text("test")
         (inside / "initrd").symlink_to(f"/nix/store/{hashlib.sha256(system['initrd'].encode()).hexdigest()[:32]}-initrd")
         units = {f"systemd/system/{unit}": given["text"] for unit, given in system["units"].items()}

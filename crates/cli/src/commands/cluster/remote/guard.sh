@@ -3,7 +3,7 @@
 # host, so it needs no network. host.sh writes its parameters.
 #
 #   guard.sh switch   activate without changing the boot loader, so that a power cut also returns to the previous generation
-#   guard.sh boot     make it the default and reboot
+#   guard.sh boot     boot it once, so that a reset also returns; if the boot loader cannot do that, make it the default and reboot
 #   guard.sh booted   continue after that reboot (floe-apply-boot.service)
 #
 # status: activating, rebooting, waiting, committing, rolling-back, rebooting-back; finally done, rolled-back or stuck.
@@ -15,7 +15,9 @@ exec >>log 2>&1
 target=$(readlink target)
 previous=$(readlink previous)
 profile=/nix/var/nix/profiles/system
+grub=/boot/grub
 ACTIVATION_SECONDS=600
+GRUBENV_BYTES=1024
 
 report() {
   echo "$1" >status.new
@@ -40,15 +42,96 @@ activate() {
 # What `nixos-rebuild boot` does.
 make_default() { nix-env -p $profile --set "$target" && "$target/bin/switch-to-configuration" boot; }
 
-restore_default() {
-  added=$(readlink $profile)
+select_previous() {
   number=$(tr -cd 0-9 <previous-generation)
-  if [ -n "$number" ]; then nix-env -p $profile --switch-generation "$number"; else nix-env -p $profile --set "$previous"; fi || return
+  if [ -n "$number" ]; then nix-env -p $profile --switch-generation "$number"; else nix-env -p $profile --set "$previous"; fi
+}
+
+restore_default() {
+  clear_next_entry && select_previous || return
   # Otherwise a later `nixos-rebuild --rollback` could select it.
-  if [ -n "$added" ] && ! grep -q "/$added\$" generations-before; then
-    nix-env -p $profile --delete-generations "$(echo "$added" | tr -cd 0-9)"
-  fi
+  for link in "$profile"-*-link; do
+    if [ "$(readlink -e "$link")" = "$target" ] && ! grep -qxF "$link" generations-before; then
+      nix-env -p $profile --delete-generations "$(echo "$link" | tr -cd 0-9)"
+    fi
+  done
   "$profile/bin/switch-to-configuration" boot
+}
+
+# GRUB clears next_entry by writing raw sectors. It refuses that on RAID, LVM, encrypted disks, Btrfs and ZFS.
+is_grubenv_writable() {
+  findmnt --noheadings --nofsroot --output FSTYPE,SOURCE --target $grub/grubenv | tail -n 1 | {
+    read -r type device || exit
+    case $type in ext[234] | vfat) ;; *) exit 1 ;; esac
+    layers=$(lsblk --noheadings --list --inverse --output TYPE "$device") && ! echo "$layers" | grep -Eqvx 'disk|part'
+  }
+}
+
+# Prints the boot loader if it can boot the target once. Otherwise it prints the reason, and fails.
+find_loader() {
+  if [ -e "$target/etc/floe/no-trial-boot" ]; then
+    echo "the new generation has /etc/floe/no-trial-boot"
+  elif [ "$(readlink -e $profile)" = "$target" ]; then
+    echo "the new generation is already the default"
+  elif cat /sys/firmware/efi/efivars/LoaderInfo-* 2>/dev/null | tr -d '\0' | grep -q systemd-boot; then
+    echo systemd_boot && return
+  elif ! grep -qs 'save_env next_entry' $grub/grub.cfg; then
+    echo "the boot loader is neither systemd-boot nor GRUB in /boot"
+  elif [ "$(find /boot* -maxdepth 3 -path '*/grub/grub.cfg')" != $grub/grub.cfg ]; then
+    echo "GRUB has mirrored boot directories"
+  elif grep -Eq '^ *(set superusers=|savedefault$)' $grub/grub.cfg; then
+    # It would ask for the password of the submenu, or keep the entry as its default.
+    echo "GRUB has a password or a saved default"
+  elif ! is_grubenv_writable; then
+    echo "GRUB cannot write $grub/grubenv"
+  else
+    echo grub && return
+  fi
+  return 1
+}
+
+# grub_entry SYSTEM: prints the titles that lead to its entry, as SUBMENU>ENTRY.
+grub_entry() {
+  awk -F'"' -v init=" init=$(readlink -e "$1/init") " '
+    /^(submenu|menuentry) "/ { gsub(/>/, ">>", $2); depth++; path[depth] = (depth > 1 ? path[depth - 1] ">" : "") $2 }
+    /^ *}$/ && depth { depth-- }
+    depth && index($0, init) { print path[depth]; exit }
+  ' $grub/grub.cfg | grep .
+}
+
+# systemd_boot_entry SYSTEM: prints its entry's ID, which is the file name without a boot counter.
+systemd_boot_entry() {
+  grep -lF "init=$(readlink -e "$1")/init" "$(bootctl --print-boot-path)"/loader/entries/nixos*.conf | sed 's|.*/||; s/+[0-9-]*\.conf$/.conf/; q' | grep .
+}
+
+# grub_set_next ENTRY: what grub-reboot does, which NixOS does not install on a host that boots only with UEFI.
+grub_set_next() {
+  { echo '# GRUB Environment Block' && sed '/^#/d; /^next_entry=/d' $grub/grubenv && echo "next_entry=$1"; } >grubenv || return
+  padding=$((GRUBENV_BYTES - $(wc -c <grubenv)))
+  [ $padding -ge 0 ] && printf "%${padding}s" '' | tr ' ' '#' >>grubenv && dd if=grubenv of=$grub/grubenv conv=notrunc,fsync status=none
+}
+
+systemd_boot_set_next() { bootctl set-oneshot "$1"; }
+
+# The boot loader normally does this itself.
+clear_next_entry() { [ ! -s loader ] || "$(cat loader)_set_next" ''; }
+
+# The previous generation writes the menu: that makes it the default, and lists the newer generation too.
+boot_once() {
+  loader=$(find_loader) || {
+    echo "floe: no trial boot: $loader"
+    return 1
+  }
+  "$target/bin/switch-to-configuration" check || return
+  nix-env -p $profile --set "$target" && select_previous && "$profile/bin/switch-to-configuration" boot || return
+  if ! "${loader}_entry" $profile >/dev/null || ! entry=$("${loader}_entry" "$target"); then
+    echo "floe: no trial boot: the boot menu does not list both generations"
+    return 1
+  fi
+  echo "$loader" >loader && sync && "${loader}_set_next" "$entry" && echo "floe: trial boot of $entry" && return
+  echo "floe: no trial boot: the next boot entry could not be set"
+  rm -f loader
+  return 1
 }
 
 # Hosts that leave at the end of this run are not in the new firewall. Until then they may reach the RPC port and the default dynamic ports.
@@ -90,7 +173,7 @@ switch() {
 }
 
 boot() {
-  if make_default; then
+  if boot_once || { make_default && echo "floe: the new generation is the default, so a reset does not return to the previous one"; }; then
     report rebooting
     systemctl reboot && exit
   fi
@@ -102,15 +185,24 @@ booted() {
   # A switch starts this unit, too.
   [ "$(cat boot-id)" != "$(cat /proc/sys/kernel/random/boot_id)" ] || exit 0
   if [ "$(readlink -e /run/booted-system)" != "$target" ]; then
-    grep -qx rebooting status && echo "floe: the machine booted another generation"
-    [ "$(readlink -e $profile)" != "$target" ] || restore_default
+    if ! grep -qx rebooting-back status; then
+      # A default that an operator has set since then stays.
+      if [ "$(readlink -e $profile)" = "$target" ] || { [ -s loader ] && [ "$(readlink $profile)" = "$(cat previous-generation)" ]; }; then
+        restore_default || finish stuck
+      fi
+      echo "floe: the machine booted another generation: the new one did not start, or the machine was reset"
+    fi
     finish rolled-back
   fi
   # Another attempt would reboot for ever.
   ! grep -qx rebooting-back status || finish stuck
   # The firewall may start later than this unit.
   [ -z "$(cat keep-open)" ] || { systemctl start nftables.service; keep_open; }
-  is_confirmed && finish "done"
+  if is_confirmed; then
+    [ -s loader ] || finish "done"
+    report committing
+    clear_next_entry && make_default && finish "done"
+  fi
   report rolling-back
   restore_default || finish stuck
   # The previous generation may not have this unit. host.sh then tells from the boot ID that the rollback is over.

@@ -275,7 +275,7 @@ arm() {
   }
   make_state
   cd $state
-  rm -f verdict log
+  rm -f verdict log loader
   printf %s "$1" >guard.sh
   ln -sfn "$3" target
   previous=/run/current-system
