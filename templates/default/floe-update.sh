@@ -12,7 +12,7 @@ nix() { command nix --extra-experimental-features 'nix-command flakes' "$@"; }
 
 # $failure is the notification to send if the script ends at this point.
 finish() {
-  status=$?
+  status=$(($? != 0))
   cd "$checkout"
   if [ -n "$failure" ]; then
     echo "floe-update.sh: $failure" >&2
