@@ -123,6 +123,11 @@ pub struct BrokerCounts {
 }
 
 impl Broker {
+    /// The broker of a server's `round`th time as the leader. Workers outlive it, so the tokens of two rounds differ.
+    pub fn of_round(round: u64) -> Self {
+        Broker { next_token: round << 40, ..Broker::default() }
+    }
+
     /// Returns an empty broker that accepts none of the tokens that this one issued.
     #[must_use]
     pub fn cleared(&self) -> Self {

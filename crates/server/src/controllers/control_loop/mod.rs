@@ -53,7 +53,7 @@ impl ControlLoop {
         let events = server.consensus().events();
         let (commands, queued) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let proposer = Box::pin(propose_all(server.consensus().clone(), queued));
-        let mut leader = LeaderState::new(server.config(), commands, handle.heartbeats.clone(), server.now());
+        let mut leader = LeaderState::new(server.config(), commands, handle, server.now());
         leader.rebuild(&server.view(), server.now());
         tracing::info!(server = %server.config().name, "cluster leadership acquired");
         let mut tick = tokio::time::interval(TICK);

@@ -3,7 +3,7 @@
 use super::scans::NodeScan;
 use crate::core::{
     ServerConfig,
-    leader::{Counts, Request, heartbeats::HeartbeatInbox},
+    leader::{Counts, LeaderHandle, Request, heartbeats::HeartbeatInbox},
 };
 use floe_api::rpc::{AskTurn, Turn};
 use floe_consensus::fault_injection::{self, Bug};
@@ -22,7 +22,7 @@ use floe_state::{Change, Command, Effects, State, ids::IdSource};
 use std::{
     collections::VecDeque,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -81,12 +81,13 @@ fn fail_with_follow_up(view: &State, eval: &Evaluation, now: Timestamp) -> [Eval
 }
 
 impl LeaderState {
-    pub(super) fn new(config: &ServerConfig, commands: mpsc::Sender<Command>, arrivals: HeartbeatInbox, now: Timestamp) -> Self {
+    pub(super) fn new(config: &ServerConfig, commands: mpsc::Sender<Command>, handle: &LeaderHandle, now: Timestamp) -> Self {
+        let arrivals = handle.heartbeats.clone();
         // Discard the heartbeats that were left from an earlier term.
         arrivals.take(0);
         LeaderState {
             config: config.clone(),
-            broker: Broker::default(),
+            broker: Broker::of_round(handle.rounds.fetch_add(1, Ordering::Relaxed)),
             blocked: Blocked::default(),
             child_queues: ChildQueues::default(),
             launcher: Launcher::default(),
@@ -415,10 +416,12 @@ mod tests {
         let command = Command::RegisterNode { node: Box::new(Node { id: "n".into(), ..Node::default() }) };
         view.apply(1, &Entry { stamp: Stamp::default(), command });
         let heartbeat = Timing { min_ttl: Nanos::from_millis(1), grace: Nanos::ZERO, ..Timing::default() };
-        let (arrivals, (commands, mut proposed)) = (HeartbeatInbox::new(heartbeat), mpsc::channel(16));
+        let config = ServerConfig { heartbeat, ..ServerConfig::default() };
+        let handle = LeaderHandle::new(&config);
+        let (commands, mut proposed) = mpsc::channel(16);
         let start = Timestamp(1);
-        let mut leader = LeaderState::new(&ServerConfig { heartbeat, ..ServerConfig::default() }, commands, arrivals.clone(), start);
-        arrivals.record("n".into());
+        let mut leader = LeaderState::new(&config, commands, &handle, start);
+        handle.heartbeat("n".into());
         (0..ticks).any(|_| {
             std::thread::sleep(Duration::from_millis(10));
             leader.on_client_lag(client_lag);
@@ -433,11 +436,26 @@ mod tests {
         let (mut view, evals) = (State::default(), vec![eval("a", EvalStatus::Pending), eval("b", EvalStatus::Blocked)]);
         view.apply(1, &Entry { stamp: Stamp::default(), command: Command::UpdateEvals { evals } });
         let (commands, _proposed) = mpsc::channel(16);
-        let mut leader = LeaderState::new(&ServerConfig::default(), commands, HeartbeatInbox::new(Timing::default()), Timestamp(1));
+        let mut leader = LeaderState::new(&ServerConfig::default(), commands, &LeaderHandle::new(&ServerConfig::default()), Timestamp(1));
         assert_eq!(leader.blocked.capacity_changed(2), []);
         leader.broker.dropped = 2;
         leader.tick(&view, Timestamp(1));
         assert_eq!(leader.broker.counts().ready, 2);
+    }
+
+    #[test]
+    fn a_worker_of_an_earlier_leadership_holds_no_evaluation() {
+        let config = ServerConfig::default();
+        let handle = LeaderHandle::new(&config);
+        let eval = Arc::new(Evaluation { status: EvalStatus::Pending, ..Evaluation::default() });
+        let lead = || {
+            let mut broker = LeaderState::new(&config, mpsc::channel(1).0, &handle, Timestamp(1)).broker;
+            broker.enqueue(eval.clone(), Timestamp(1));
+            (broker.dequeue(&[eval.job_type], Timestamp(1)).expect("a delivery").token, broker)
+        };
+        let (old, _) = lead();
+        let (new, broker) = lead();
+        assert_eq!([old, new].map(|token| broker.is_outstanding(&eval.id, token)), [false, true]);
     }
 
     #[test]

@@ -9,7 +9,10 @@ use floe_model::{EvalId, Evaluation, JobKey, JobType, NodeId};
 use floe_state::State;
 use heartbeats::HeartbeatInbox;
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::AtomicU64},
+};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// A request to the leader control loop.
@@ -37,6 +40,8 @@ pub(crate) struct LeaderHandle {
     /// The queue of the latest loop. It is closed while none runs.
     pub(crate) requests: watch::Sender<mpsc::Sender<Request>>,
     pub(crate) heartbeats: HeartbeatInbox,
+    /// How many loops have started.
+    pub(crate) rounds: Arc<AtomicU64>,
     /// The jobs with a proposed plan whose outcome is not known.
     pub(crate) plans_in_doubt: Arc<Mutex<BTreeSet<JobKey>>>,
 }
@@ -46,6 +51,7 @@ impl LeaderHandle {
         Self {
             requests: watch::Sender::new(mpsc::channel(1).0),
             heartbeats: HeartbeatInbox::new(config.heartbeat),
+            rounds: Arc::default(),
             plans_in_doubt: Arc::default(),
         }
     }
