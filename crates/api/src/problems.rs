@@ -38,6 +38,12 @@ wire! {
         "Warnings" warnings: Vec<String>,
     }
 
+    /// The result of an unattended update.
+    pub struct UpdateReport {
+        "Failed" has_failed: bool,
+        "Text" text: String,
+    }
+
     /// The result for one receiver.
     pub struct ReceiverResult {
         "Receiver" receiver: String,

@@ -16,6 +16,8 @@ const MIN_FOREIGN_SECRET_CHARS: usize = 8;
 const REDACTED: &str = "[redacted]";
 /// How many lines of a task's output a message has.
 const OUTPUT_LINES: usize = 10;
+/// How many lines of an update's report a message has.
+const REPORT_LINES: usize = 60;
 
 /// A message. Its JSON form is the body of a generic webhook.
 #[derive(Clone, Debug, Serialize)]
@@ -111,6 +113,16 @@ impl Message {
             problems,
             omitted,
             url: String::new(),
+        }
+    }
+
+    /// The result of an unattended update, which has failed if the notification is firing.
+    pub fn of_update(notification: &Notification, cluster: &str, report: &str) -> Self {
+        let verb = if notification.status == NotificationStatus::Firing { "failed" } else { "succeeded" };
+        Self {
+            title: one_line(&format!("[{cluster}] Unattended update {verb}")),
+            text: report.lines().take(REPORT_LINES).map(one_line).collect::<Vec<_>>().join("\n"),
+            ..Self::new(notification, cluster, &Secrets::unknown(), &None)
         }
     }
 

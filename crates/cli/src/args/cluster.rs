@@ -17,6 +17,18 @@ pub(crate) enum ClusterCommand {
         Regions are deployed one after another, the authoritative one first; -region selects one.\n\
         After an interruption, run it again. NIX_SSHOPTS adds options for ssh.")]
     Apply(ApplyArgs),
+    /// Send the result of an unattended update to the cluster's receivers, over SSH; apply -unattended sends its own
+    Notify {
+        /// The cluster's directory, or its inventory file
+        #[arg(default_value = ".")]
+        path: PathBuf,
+        /// The update has failed
+        #[arg(long)]
+        failed: bool,
+        /// What has happened
+        #[arg(long, value_name = "TEXT")]
+        message: String,
+    },
     /// Create the secrets that an inventory's hosts lack; apply does this by itself
     Secrets(SecretsArgs),
     /// Reconcile the jobs that all servers declare, unless the cluster has these or newer ones; the NixOS module runs this
@@ -177,6 +189,9 @@ pub(crate) struct ApplyArgs {
     /// Do not ask for confirmation; this does not confirm erasing disks
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Update the existing hosts without asking, unless a critical problem is open, and notify the result; needs no secrets directory
+    #[arg(long, conflicts_with_all = ["erase", "abandon_volumes", "installer", "installer_image", "secrets_dir"])]
+    pub(crate) unattended: bool,
     /// Confirm erasing these hosts if they do not run NixOS
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     pub(crate) erase: Vec<String>,

@@ -6,8 +6,8 @@ use super::{
     reply::{Failure, Reply},
     viewer::{Guard, READ_JOB, Viewer},
 };
-use crate::core::problems::{hostnames, send_test, tags::faults_tag};
-use floe_api::problems::SilenceRequest;
+use crate::core::problems::{hostnames, send_test, tags::faults_tag, updates};
+use floe_api::problems::{SilenceRequest, UpdateReport};
 use floe_model::{
     JobKey, Nanos, Timestamp,
     acl::{Area, Capability, Level},
@@ -199,6 +199,14 @@ pub(super) async fn test(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad(format!("server {name} has {missing}; see its notifications block")));
     }
     Reply::plain(&test)
+}
+
+pub(super) async fn report_update(ctx: &Ctx) -> Result<Reply, Failure> {
+    let decoded = ctx.decode::<UpdateReport>()?;
+    if !decoded.unknown.is_empty() || decoded.value.text.trim().is_empty() {
+        return Err(Failure::bad("give a Text, and no other field but Failed"));
+    }
+    Reply::plain(&updates::send(ctx.server()?, &decoded.value).await.map_err(Failure::bad)?)
 }
 
 pub(super) async fn hostnames(ctx: &Ctx) -> Result<Reply, Failure> {

@@ -37,6 +37,10 @@ routes! {
     TestNotifications: Put "/v1/notifications/test", Area(Area::Operator, Level::Write), Server,
         () => crate::problems::NotificationTest, [query("receiver")], problems::test().await;
 
+    /// Send the result of an unattended update to this server's receivers, once. It fails if none gets it.
+    ReportUpdate: Put "/v1/notifications/update", Area(Area::Operator, Level::Write), Server,
+        crate::problems::UpdateReport => Vec<crate::problems::ReceiverResult>, [], problems::report_update().await;
+
     /// List the ingress host names of jobs, with their certificates. `job` selects those of one job.
     Hostnames: Get "/v1/ingress/hostnames", Namespace(Cap::ReadJob), Server,
         () => Vec<model::problem::Hostname>, [blocking, query("job")], problems::hostnames().await;

@@ -8,6 +8,7 @@ mod generations;
 mod init;
 mod jobs;
 mod nix;
+mod notify;
 mod project;
 mod query;
 mod recipient;
@@ -35,6 +36,10 @@ pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Resu
         }
         ClusterCommand::Add(args) => add::command(args),
         ClusterCommand::Apply(args) => apply::command(args, global.region.as_deref()),
+        ClusterCommand::Notify { path, failed, message } => {
+            let report = floe_api::problems::UpdateReport { has_failed: *failed, text: message.clone() };
+            notify::send(&project::Project::open(path, global.region.as_deref())?, &[], &report).map(|()| ExitCode::SUCCESS)
+        }
         ClusterCommand::Secrets(args) => secrets::command(args, global.region.as_deref()),
         ClusterCommand::Jobs(args) => super::block_on(jobs::command(super::client(global)?, args)),
         ClusterCommand::Check(args) => check(args),

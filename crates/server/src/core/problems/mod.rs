@@ -4,6 +4,7 @@ pub(crate) mod hostnames;
 mod revoked;
 mod self_test;
 pub(crate) mod tags;
+pub(crate) mod updates;
 
 pub(crate) use self_test::send_test;
 

@@ -13,6 +13,7 @@ mod report;
 mod run;
 mod silence;
 pub(super) mod tools;
+mod unattended;
 mod volumes;
 
 pub(super) use regions::command;
@@ -70,14 +71,10 @@ fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, survey: &Surv
 
     let probes = apply.probe()?;
     let mut locks = Locks::acquire(servers.iter().copied().filter(|_| !args.dry_run))?;
-    if !args.dry_run {
-        apply.create_secrets(&probes)?;
-    }
-    for (host, probe) in apply.hosts.iter().zip(probes.values()) {
-        let errors = store.unsupplied(project, host, probe)?;
-        // A new cluster can be planned before its secrets exist.
-        ensure!(errors.is_empty() || args.dry_run, "{}", errors.join("\n"));
-        errors.iter().for_each(|error| crate::output::warning(&format!("before you apply: {error}")));
+    if args.unattended {
+        apply.require_members(&probes)?;
+    } else {
+        apply.prepare_secrets(&probes)?;
     }
     if !args.build_host.is_empty() {
         crate::commands::build::warn_if_build_host_misses_caches(&project.flake)?;
@@ -86,7 +83,7 @@ fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, survey: &Surv
     let targets = apply.hosts.iter().map(|host| Ok((host.name.clone(), apply.build(&nix, host)?))).collect::<anyhow::Result<_>>()?;
     match apply.plan(&targets) {
         Ok(prepared) => apply.roll_out(&nix, prepared, &mut locks),
-        Err(error) if repair::is_leaderless(&error) => {
+        Err(error) if repair::is_leaderless(&error) && !args.unattended => {
             apply.repair(error, &targets, &mut locks)?;
             if !args.dry_run {
                 let result = apply.plan(&targets).and_then(|prepared| apply.roll_out(&nix, prepared, &mut locks));
@@ -101,6 +98,9 @@ fn apply(args: &ApplyArgs, project: &Project, store: &SecretStore, survey: &Surv
 impl Apply<'_> {
     /// Shows a plan, and carries it out once it is confirmed. Returns whether it has any steps.
     fn roll_out(&self, nix: &Nix<'_>, mut prepared: Prepared<'_>, locks: &mut Locks<'_>) -> anyhow::Result<bool> {
+        if self.args.unattended {
+            self.check_unattended(&prepared)?;
+        }
         let disks = self.prepare(nix, &mut prepared)?;
         let steps = &prepared.deployment.steps;
         self.report.plan(&prepared.machines, steps, &disks, prepared.is_first_start);
@@ -108,8 +108,12 @@ impl Apply<'_> {
         if self.args.dry_run || steps.is_empty() {
             return Ok(!steps.is_empty());
         }
-        report::confirm(steps, &disks, self.args.yes, &self.args.erase)?;
+        report::confirm(steps, &disks, self.args.yes || self.args.unattended, &self.args.erase)?;
         self.copy_systems(&prepared)?;
+        if self.args.unattended {
+            // The copies may have taken long.
+            self.require_no_critical_problem()?;
+        }
         let servers: Vec<&Host> = self.hosts.iter().copied().filter(|host| host.role.is_server()).collect();
         let mut run = || run::StepRunner { apply: self, prepared: &prepared }.run_all(locks);
         if prepared.is_first_start { run() } else { silence::during(&servers, run) }?;
@@ -145,6 +149,19 @@ impl Apply<'_> {
     fn probe(&self) -> anyhow::Result<BTreeMap<String, Probe>> {
         let declared = &self.project.declared;
         probe_all(&self.hosts, |host| secrets::probe_paths(declared, host))
+    }
+
+    fn prepare_secrets(&self, probes: &BTreeMap<String, Probe>) -> anyhow::Result<()> {
+        if !self.args.dry_run {
+            self.create_secrets(probes)?;
+        }
+        for (host, probe) in self.hosts.iter().zip(probes.values()) {
+            let errors = self.store.unsupplied(self.project, host, probe)?;
+            // A new cluster can be planned before its secrets exist.
+            ensure!(errors.is_empty() || self.args.dry_run, "{}", errors.join("\n"));
+            errors.iter().for_each(|error| crate::output::warning(&format!("before you apply: {error}")));
+        }
+        Ok(())
     }
 
     /// Creates missing secrets. The cluster-wide secrets are created only for a new cluster: no host has joined or holds a secret, and the

@@ -1,11 +1,12 @@
 //! Deploys the regions of an inventory one after another, and then checks the links that they declare.
 
-use super::{POLL_INTERVAL, preflight::Survey, report::Reporter};
+use super::{POLL_INTERVAL, preflight::Survey, report::Reporter, unattended};
 use crate::{
     args::ApplyArgs,
     commands::cluster::{
         EXIT_DIFFERENT,
         init::EXAMPLE_KEY,
+        notify,
         project::{Project, check_host_names, stopped_at},
         remote::RemoteApi,
         secrets::SecretStore,
@@ -24,25 +25,33 @@ const OUTSIDE_LINK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(in crate::commands::cluster) fn command(args: &ApplyArgs, region: Option<&str>) -> anyhow::Result<ExitCode> {
     let report = Reporter::new(args.json);
-    apply_all(args, region, &report).inspect_err(|error| report.error(error))
+    let projects = Project::open(&args.project.path, region).inspect_err(|error| report.error(error))?;
+    let result = apply_all(args, &projects, &report).inspect_err(|error| report.error(error));
+    if args.unattended
+        && !args.dry_run
+        && let Err(error) = notify::send(&projects, &args.skip, &unattended::outcome(&report.done.borrow(), result.as_ref().err()))
+    {
+        output::warning(&format!("{error:#}"));
+    }
+    result
 }
 
-fn apply_all(args: &ApplyArgs, region: Option<&str>, report: &Reporter) -> anyhow::Result<ExitCode> {
-    let projects = Project::open(&args.project.path, region)?;
-    let stores = projects.iter().map(|project| SecretStore::for_project(project, &args.project)).collect::<anyhow::Result<Vec<_>>>()?;
-    check_arguments(&projects, args)?;
-    let survey = Survey::take(&projects, args, report)?;
+fn apply_all(args: &ApplyArgs, projects: &[Project], report: &Reporter) -> anyhow::Result<ExitCode> {
+    let store = |project| if args.unattended { SecretStore::empty(project) } else { SecretStore::for_project(project, &args.project) };
+    let stores = projects.iter().map(store).collect::<anyhow::Result<Vec<_>>>()?;
+    check_arguments(projects, args)?;
+    let survey = Survey::take(projects, args, report)?;
     let mut has_changes = false;
     for (project, store) in projects.iter().zip(&stores) {
         if project.is_one_of_several {
             report.region(project.region());
         }
-        has_changes |= super::apply(args, project, store, &survey, report).map_err(|error| stopped_at(project, &projects, error))?;
+        has_changes |= super::apply(args, project, store, &survey, report).map_err(|error| stopped_at(project, projects, error))?;
     }
     if args.dry_run {
         return Ok(if has_changes { ExitCode::from(EXIT_DIFFERENT) } else { ExitCode::SUCCESS });
     }
-    check_links(&projects, args, report)?;
+    check_links(projects, args, report)?;
     if has_changes {
         report.finished(&projects.iter().map(|project| project.declared.cluster.name.as_str()).collect::<Vec<_>>());
     }

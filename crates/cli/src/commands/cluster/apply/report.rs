@@ -20,11 +20,13 @@ pub(super) struct Reporter {
     is_json: bool,
     /// The current step's spinner and its last waiting message.
     current: RefCell<Option<(Progress, String)>>,
+    /// The steps that have succeeded.
+    pub(super) done: RefCell<Vec<Step>>,
 }
 
 impl Reporter {
     pub(super) fn new(is_json: bool) -> Self {
-        Self { is_json, current: RefCell::default() }
+        Self { is_json, current: RefCell::default(), done: RefCell::default() }
     }
 
     /// Prints an event. Write errors are ignored so that a closed stdout does not abort the deployment.
@@ -106,6 +108,9 @@ impl Reporter {
     }
 
     pub(super) fn end_step(&self, step: &Step, succeeded: bool) {
+        if succeeded {
+            self.done.borrow_mut().push(step.clone());
+        }
         let Some((mut progress, _)) = self.current.take() else { return };
         let name = step.host().unwrap_or(if *step == Step::Finalize { "upgrade" } else { "jobs" });
         match (self.is_json, succeeded) {

@@ -20,7 +20,7 @@ use tokio::{
 };
 
 /// Identifies the silences of this command, also those that a killed run left behind.
-const COMMENT: &str = "floe cluster apply is running";
+pub(super) const COMMENT: &str = "floe cluster apply is running";
 const LIFETIME: Nanos = Nanos::from_mins(15);
 const RENEW_AFTER: Duration = Duration::from_secs(5 * 60);
 /// Interval between attempts to add or renew. Servers that were too old may accept a silence later in the same run.

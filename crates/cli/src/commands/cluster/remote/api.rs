@@ -5,13 +5,18 @@ use super::Remote;
 use crate::commands::cluster::query;
 use anyhow::{Context, anyhow, bail};
 use floe_api::{
-    problems::SilenceRequest,
+    problems::{ReceiverResult, SilenceRequest, UpdateReport},
     regions::RegionStatus,
     types::{AgentHealth, AgentSelf, AllocationListStub, HostVolumeStub, JobListStub, NodeListStub, OperatorHealthReply, VolumeOverview},
     upgrade::UpgradeStatus,
 };
 use floe_inventory::{Host, RunningCluster};
-use floe_model::{Allocation, Deployment, Node, host_volume::VolumeClaim, problem::Silence, release::Release};
+use floe_model::{
+    Allocation, Deployment, Node,
+    host_volume::VolumeClaim,
+    problem::{Problem, Silence},
+    release::Release,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     cell::Cell,
@@ -266,6 +271,22 @@ impl<'a> RemoteApi<'a> {
         self.try_servers(|host| match send(host, "PUT", "/v1/silences", &body)? {
             response if response.is_unsupported() => Ok(None),
             response => response.json().map(Some),
+        })
+    }
+
+    /// The open problems and the silences of all namespaces.
+    pub(crate) fn problems(&self) -> anyhow::Result<(Vec<Problem>, Vec<Silence>)> {
+        self.try_servers(|host| {
+            let [problems, silences] = get(host, ["/v1/problems?namespace=*", "/v1/silences?namespace=*"])?;
+            Ok((problems.json()?, silences.json()?))
+        })
+    }
+
+    pub(crate) fn report_update(&self, report: &UpdateReport) -> anyhow::Result<Vec<ReceiverResult>> {
+        let body = serde_json::to_string(report)?;
+        self.try_servers(|host| match send(host, "PUT", "/v1/notifications/update", &body)? {
+            response if response.is_unsupported() => bail!("{} runs a floe that cannot send one", host.name),
+            response => response.json(),
         })
     }
 

@@ -115,6 +115,8 @@ pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) ->
 /// The secrets directory on the operator's machine.
 pub(crate) struct SecretStore {
     pub(super) dir: PathBuf,
+    /// Whether it counts as empty, whatever the directory has.
+    is_ignored: bool,
 }
 
 impl SecretStore {
@@ -131,7 +133,13 @@ impl SecretStore {
                 flake.display()
             );
         }
-        Ok(Self { dir })
+        Ok(Self { dir, is_ignored: false })
+    }
+
+    /// A store without secrets, which leaves those of the hosts as they are.
+    pub(super) fn empty(project: &Project) -> anyhow::Result<Self> {
+        project.ensure_no_secrets(&[])?;
+        Ok(Self { dir: PathBuf::new(), is_ignored: true })
     }
 
     /// Locates the store of a cluster in a project's inventory. With several regions, `-secrets-dir` has one directory for each cluster.
@@ -172,7 +180,7 @@ impl SecretStore {
     fn read(&self, kind: SecretKind<'_>, host: &str) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
         let path = self.path(kind, host);
         let read = || files::read_bounded(&path, MAX_SECRET_BYTES).map(Zeroizing::new).with_context(|| format!("read {}", path.display()));
-        path.exists().then(read).transpose()
+        (!self.is_ignored && path.exists()).then(read).transpose()
     }
 
     fn require(&self, kind: SecretKind<'_>, host: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
