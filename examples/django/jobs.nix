@@ -71,6 +71,7 @@ in
   job.shop = {
     depends_on.job = "migrate";
     update.max_error_rate = 5;
+    update.max_success_drop = 50;
     group.web = {
       count = 2;
       network.mode = "bridge";

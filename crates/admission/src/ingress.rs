@@ -8,7 +8,7 @@ use floe_model::{
         ingress::INGRESS_PORT,
         routes::{INGRESS_ROUTES_SINCE, SERVES_ROUTES, apply_canary_default, services},
     },
-    traffic::TRAFFIC_SINCE,
+    traffic::{ALARMS_SINCE, TRAFFIC_SINCE},
 };
 use floe_state::State;
 
@@ -16,7 +16,14 @@ use floe_state::State;
 ///
 /// An older server would drop an `ingress` block, so until all servers are upgraded, the block is rejected and the default is not applied.
 pub(crate) fn apply_and_check(job: &mut Job, stored: Option<&Job>, state: &State) -> Result<Vec<String>, String> {
-    let warnings = check_traffic_features(job, state)?;
+    if job.uses_alarm_features() && (1..ALARMS_SINCE).contains(&state.cluster_version()) {
+        return Err(format!(
+            "max_success_drop, tolerated_error_rate and tolerated_latency need cluster version {ALARMS_SINCE}; upgrade all servers first"
+        ));
+    }
+    let mut warnings = check_traffic_features(job, state)?;
+    warnings.extend(unused_limits(job, "max_error_rate", |update| update.max_error_rate));
+    warnings.extend(unused_limits(job, "max_success_drop", |update| update.max_success_drop));
     // Version 0 is a new cluster before its first command.
     if (1..INGRESS_ROUTES_SINCE).contains(&state.cluster_version()) {
         let Some(service) = services(job).find(|service| service.uses_ingress_routes()) else { return Ok(Vec::new()) };
@@ -42,12 +49,15 @@ fn check_traffic_features(job: &Job, state: &State) -> Result<Vec<String>, Strin
     let nodes = state.nodes().filter(|node| node.status == NodeStatus::Ready && node.attributes.contains_key(INGRESS_PORT));
     let outdated = nodes.filter(|node| !node.attributes.contains_key(KEEPS_HISTORY));
     let outdated = outdated.map(|node| format!("ingress node {:?} runs an older version, which ignores {FIELDS}; upgrade it", node.name));
-    let limit = |update: &Option<UpdateStrategy>| update.as_ref()?.max_error_rate;
+    Ok(outdated.collect())
+}
+
+fn unused_limits(job: &Job, key: &str, read: fn(&UpdateStrategy) -> Option<i64>) -> Vec<String> {
+    let limit = |update: &Option<UpdateStrategy>| update.as_ref().and_then(read);
     // A job's own limit is meant for those of its groups that have host names.
-    let inherited = limit(&job.update).filter(|_| job.task_groups.iter().any(|group| group.max_error_rate().is_some()));
-    let unused = job.task_groups.iter().filter(|group| ![group.max_error_rate(), inherited].contains(&limit(&group.update)));
-    let unused = unused.map(|group| format!("group {:?}: max_error_rate has no effect: no service of the group has hostnames", group.name));
-    Ok(outdated.chain(unused).collect())
+    let inherited = if job.task_groups.iter().any(|group| group.has_request_limit()) { limit(&job.update) } else { None };
+    let unused = job.task_groups.iter().filter(|group| !group.has_request_limit() && ![None, inherited].contains(&limit(&group.update)));
+    unused.map(|group| format!("group {:?}: {key} has no effect: no service of the group has hostnames", group.name)).collect()
 }
 
 #[cfg(test)]

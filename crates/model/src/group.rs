@@ -121,6 +121,9 @@ wire! {
         /// By how many percentage points the new version's failed requests may exceed the old version's.
         #[serde(skip_serializing_if = "Option::is_none")]
         "MaxErrorRate" max_error_rate: Option<i64>,
+        /// floe extension: the same for a fall in the share of status 2xx and 3xx.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "MaxSuccessDrop" max_success_drop: Option<i64>,
     }
 
     /// How allocations move off a draining node.

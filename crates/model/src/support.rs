@@ -109,6 +109,7 @@ fn update(u: &UpdateStrategy) {
         auto_promote: _,
         order: _,
         max_error_rate: _,
+        max_success_drop: _,
     } = u;
 }
 

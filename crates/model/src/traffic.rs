@@ -1,9 +1,11 @@
 //! The requests that ingress nodes have served.
 
-use crate::{AllocId, Job, Namespace, Nanos, TaskGroup, Timestamp, service::routes::services};
+use crate::{AllocId, Job, Namespace, Nanos, TaskGroup, Timestamp, group::UpdateStrategy, service::routes::services};
 
 /// The first cluster version with ended problems, `update.max_error_rate`, `ingress.compress` and `ingress.maintenance`.
 pub const TRAFFIC_SINCE: u32 = 15;
+/// The first cluster version with `update.max_success_drop`, the tolerances of sites, and a record of changed secrets.
+pub const ALARMS_SINCE: u32 = 16;
 /// The upper bounds of the latency histogram. One more bucket holds the rest.
 pub const LATENCY_BOUNDS_MS: [u32; 13] = [2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000];
 /// A request has timed out if its client leaves after this long without a response.
@@ -97,7 +99,7 @@ impl RequestCounts {
             400..=499 => &mut self.client_errors,
             _ => &mut self.server_errors,
         } += 1;
-        let bucket = LATENCY_BOUNDS_MS.partition_point(|bound| Nanos::from_millis((*bound).into()) < request.latency);
+        let bucket = bucket_of(request.latency);
         self.latency.resize(self.latency.len().max(bucket + 1), 0);
         self.latency.iter_mut().skip(bucket).take(1).for_each(|count| *count += 1);
     }
@@ -144,6 +146,11 @@ impl RequestCounts {
         self.failed() as f64 / self.conclusive().max(1) as f64
     }
 
+    /// The requests that took longer than the [`latency_bound`] of `limit`.
+    pub fn slower_than(&self, limit: Nanos) -> u64 {
+        self.latency.iter().skip(bucket_of(limit) + 1).fold(0, |sum, count| sum.saturating_add(*count))
+    }
+
     /// The latency that this share of the requests stayed below, interpolated within its bucket. `None` without requests.
     pub fn latency_ms(&self, share: f64) -> Option<f64> {
         let (mut rank, mut lower) = (self.total() as f64 * share, 0.0);
@@ -158,19 +165,50 @@ impl RequestCounts {
 }
 
 impl TaskGroup {
-    /// Whether a failed deployment of the group reverts the job. `max_error_rate` implies `auto_revert`.
+    /// Whether a failed deployment of the group reverts the job. A limit on its requests implies `auto_revert`.
     pub fn auto_reverts(&self) -> bool {
-        self.update.as_ref().is_some_and(|update| update.auto_revert == Some(true)) || self.max_error_rate().is_some()
+        self.update.as_ref().is_some_and(|update| update.auto_revert == Some(true)) || self.has_request_limit()
     }
 
     /// `update.max_error_rate`, if the group has host names for it to apply to.
     pub fn max_error_rate(&self) -> Option<i64> {
-        let is_public = || crate::service::requirements::group_services(self).any(|service| service.all_hostnames().next().is_some());
-        self.update.as_ref()?.max_error_rate.filter(|_| is_public())
+        self.public_update()?.max_error_rate
+    }
+
+    /// The same for `update.max_success_drop`.
+    pub fn max_success_drop(&self) -> Option<i64> {
+        self.public_update()?.max_success_drop
+    }
+
+    /// Whether requests decide its deployments.
+    pub fn has_request_limit(&self) -> bool {
+        self.max_error_rate().or(self.max_success_drop()).is_some()
+    }
+
+    fn public_update(&self) -> Option<&UpdateStrategy> {
+        let is_public = crate::service::requirements::group_services(self).any(|service| service.all_hostnames().next().is_some());
+        if is_public { self.update.as_ref() } else { None }
     }
 }
 
+/// The first of [`LATENCY_BOUNDS_MS`] that is at least `limit`.
+pub fn latency_bound(limit: Nanos) -> Option<Nanos> {
+    LATENCY_BOUNDS_MS.into_iter().map(|ms| Nanos::from_millis(ms.into())).find(|bound| *bound >= limit)
+}
+
+fn bucket_of(latency: Nanos) -> usize {
+    LATENCY_BOUNDS_MS.partition_point(|bound| Nanos::from_millis((*bound).into()) < latency)
+}
+
 impl Job {
+    /// Whether the job has a field that needs [`ALARMS_SINCE`].
+    pub fn uses_alarm_features(&self) -> bool {
+        let mut updates = self.update.iter().chain(self.task_groups.iter().filter_map(|group| group.update.as_ref()));
+        let mut blocks = services(self).filter_map(|service| service.ingress.as_deref());
+        updates.any(|update| update.max_success_drop.is_some())
+            || blocks.any(|block| block.tolerated_error_rate.is_some() || block.tolerated_latency.is_some())
+    }
+
     /// Whether the job has a field that needs [`TRAFFIC_SINCE`].
     pub fn uses_traffic_features(&self) -> bool {
         let mut updates = self.update.iter().chain(self.task_groups.iter().filter_map(|group| group.update.as_ref()));

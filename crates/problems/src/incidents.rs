@@ -80,7 +80,9 @@ fn subject(problem: &Problem) -> (&str, &str) {
     let is_any = |kinds: &[Kind]| kinds.iter().any(|kind| kind.name() == problem.kind);
     match problem.object_type {
         ObjectType::Job => (problem.namespace.as_str(), &problem.object_id),
-        _ if is_any(&[Kind::RequestsFailing]) => (problem.namespace.as_str(), problem.job_id.as_str()),
+        _ if is_any(&[Kind::RequestsFailing, Kind::ErrorsElevated, Kind::RequestsSlow]) => {
+            (problem.namespace.as_str(), problem.job_id.as_str())
+        }
         _ if is_any(&[Kind::NodeDown, Kind::ServerUnhealthy, Kind::QuorumMargin]) => ("/machine", &problem.node_name),
         _ => ("/problem", &problem.id),
     }

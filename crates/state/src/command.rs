@@ -339,6 +339,7 @@ impl Command {
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
             Command::App(_) => APPS_SINCE,
             Command::RegisterJob(r) if r.job.uses_database_features() => floe_model::backup_policy::DATABASES_SINCE,
+            Command::RegisterJob(r) if r.job.uses_alarm_features() => floe_model::traffic::ALARMS_SINCE,
             Command::Release(change) if change.describes_app() => APPS_SINCE,
             Command::Release(_) | Command::ChangeSecret { .. } | Command::OpenConsole(_) | Command::RenewConsole(_) => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,

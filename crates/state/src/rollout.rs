@@ -146,7 +146,7 @@ impl State {
     pub fn job_with_error_limit(&self, deployment: &floe_model::Deployment) -> Option<&Job> {
         let key = deployment.job_key();
         let job = self.job(&key).filter(|job| job.version == deployment.job_version)?;
-        let has_limit = deployment.task_groups.keys().any(|name| job.group(name).is_some_and(|group| group.max_error_rate().is_some()));
+        let has_limit = deployment.task_groups.keys().any(|name| job.group(name).is_some_and(|group| group.has_request_limit()));
         // The version that a release restores may no longer be stored.
         let release = job.release.as_ref().and_then(|mark| self.release(&job.namespace, &mark.app, mark.number));
         let is_restored = release.is_some_and(|release| release.restores > 0 && release.is_running());

@@ -30,6 +30,7 @@ pub(super) fn update(report: &mut Report, job_type: JobType, u: &UpdateStrategy)
         order: _,
         auto_promote,
         max_error_rate,
+        max_success_drop,
     } = u;
     if job_type.is_batch() {
         report.error(format_args!("update is only for jobs of type service and system (this is {job_type}); remove it"));
@@ -38,9 +39,11 @@ pub(super) fn update(report: &mut Report, job_type: JobType, u: &UpdateStrategy)
     let parallel = max_parallel.unwrap_or(1);
     report.between("max_parallel", parallel, 0, super::MAX_JOB_COUNT, "");
     report.between("canary", canary.unwrap_or(0), 0, super::MAX_JOB_COUNT, "");
-    report.between("max_error_rate", max_error_rate.unwrap_or(0), 0, 99, "");
-    if parallel == 0 && max_error_rate.is_some() {
-        report.error("max_error_rate needs a deployment; set max_parallel to at least 1, or remove max_error_rate");
+    for (key, limit) in [("max_error_rate", max_error_rate), ("max_success_drop", max_success_drop)] {
+        report.between(key, limit.unwrap_or(0), 0, 99, "");
+        if parallel == 0 && limit.is_some() {
+            report.error(format!("{key} needs a deployment; set max_parallel to at least 1, or remove {key}"));
+        }
     }
     if parallel == 0 {
         // `max_parallel = 0` updates all allocations at once, without a deployment, so the settings below do not apply.

@@ -4,7 +4,7 @@ mod rollouts;
 mod window;
 
 pub use rollouts::Judge;
-pub use window::SiteHealth;
+pub use window::{SiteHealth, Trend};
 
 use floe_model::{
     JobId, Nanos, NodeId,
@@ -44,6 +44,8 @@ pub struct Traffic {
 pub struct TrafficSummary {
     /// The sites that have had requests.
     pub sites: BTreeMap<Site, SiteHealth>,
+    /// The same sites over a longer time.
+    pub trends: BTreeMap<Site, Trend>,
     /// The requests in this term, for metrics.
     pub totals: Vec<(Target, RequestCounts)>,
     /// By ingress node.
@@ -64,7 +66,7 @@ impl Traffic {
             }
             let version = alloc.map(|alloc| (alloc.job_id.clone(), alloc.job_version()));
             let (window, total) = self.targets.entry(Target { site, version }).or_default();
-            window.add(time, &requests);
+            window.add(time, &RequestCounts { latency: Vec::new(), ..requests });
             // The previous leader has exported the earlier ones.
             if time >= Nanos::ZERO {
                 total.add(&requests);
@@ -87,6 +89,7 @@ impl Traffic {
         self.targets.retain(|target, (window, _)| is_recent(window) || is_current(target));
         TrafficSummary {
             sites: self.sites.iter().map(|(site, window)| (site.clone(), window.health(now))).collect(),
+            trends: self.sites.iter().map(|(site, window)| (site.clone(), window.trend(now))).collect(),
             totals: self.targets.iter().map(|(target, (_, total))| (target.clone(), total.clone())).collect(),
             unreachable: self.unreachable.clone(),
         }

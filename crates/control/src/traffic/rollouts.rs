@@ -1,4 +1,4 @@
-//! Decides the deployments of jobs with `update.max_error_rate`.
+//! Decides the deployments of jobs with `update.max_error_rate` or `update.max_success_drop`.
 
 use super::{Target, Traffic};
 use floe_model::{
@@ -33,6 +33,20 @@ fn is_worse(new: &RequestCounts, old: &RequestCounts, limit: i64) -> bool {
     new.failed() >= MIN_REQUESTS && new.error_rate() - old.error_rate() - margin > limit as f64 / 100.0
 }
 
+/// The same requests, with status 4xx counted as failed.
+fn strictly(counts: &RequestCounts) -> RequestCounts {
+    RequestCounts { client_errors: 0, server_errors: counts.server_errors.saturating_add(counts.client_errors), ..counts.clone() }
+}
+
+/// Whether the new version may exceed the limit. If it clearly does, the error has its failures and those of the old one.
+fn may_exceed([new, old, beside]: &[RequestCounts; 3], limit: i64) -> Result<bool, String> {
+    // If the old version fails beside the new one, the cause is elsewhere.
+    if is_worse(new, old, limit) && (beside.failed() < MIN_REQUESTS || is_worse(new, beside, limit)) {
+        return Err(format!("{} of {} requests, against {} of {} before", new.failed(), new.conclusive(), old.failed(), old.conclusive()));
+    }
+    Ok(new.error_rate() - old.error_rate().max(beside.error_rate()) > limit as f64 / 100.0)
+}
+
 impl Traffic {
     /// A group's requests since a time, to the selected versions of its job.
     fn of_group(&self, job: &Job, group: &TaskGroup, since: Nanos, is_selected: impl Fn(u64) -> bool) -> RequestCounts {
@@ -62,20 +76,22 @@ impl Traffic {
         let (mut all, mut has_doubt, key) = (RequestCounts::default(), false, job.key());
         let has_failed = |version| state.deployments_of_job(&key).any(|d| d.job_version == version && d.status == DeploymentStatus::Failed);
         let is_old = |version| version < job.version && !has_failed(version);
-        for group in deployment.task_groups.keys().filter_map(|name| job.group(name)) {
-            let Some(limit) = group.max_error_rate() else { continue };
+        for group in deployment.task_groups.keys().filter_map(|name| job.group(name)).filter(|group| group.has_request_limit()) {
             let new = self.of_group(job, group, start, |version| version == job.version);
-            let [beside, old] =
-                [start, Nanos(start.0.saturating_sub(BASELINE_TIME.0))].map(|since| self.of_group(job, group, since, is_old));
-            // If the old version fails beside the new one, the cause is elsewhere.
-            if is_worse(&new, &old, limit) && (beside.failed() < MIN_REQUESTS || is_worse(&new, &beside, limit)) {
-                let [new, old] = [new, old].map(|counts| format!("{} of {}", counts.failed(), counts.conclusive()));
-                return Err(format!("group {:?} failed {new} requests, against {old} before", group.name));
+            let old = self.of_group(job, group, Nanos(start.0.saturating_sub(BASELINE_TIME.0)), is_old);
+            // Without one, a scanner's 404s would fail the deployment of a site that has no visitors.
+            let has_baseline = old.conclusive() >= MIN_REQUESTS;
+            let counts = [new.clone(), old, self.of_group(job, group, start, is_old)];
+            if let Some(limit) = group.max_error_rate() {
+                has_doubt |= may_exceed(&counts, limit).map_err(|failures| format!("group {:?} failed {failures}", group.name))?;
+            }
+            if has_baseline && let Some(limit) = group.max_success_drop() {
+                has_doubt |= may_exceed(&counts.each_ref().map(strictly), limit)
+                    .map_err(|failures| format!("group {:?} gave status 4xx or failed for {failures}", group.name))?;
             }
             // Requests that hang are not counted yet, so a busy site seems to have gone quiet.
             let was_busy = self.of_group(job, group, Nanos(start.0.saturating_sub(WATCH_TIME.0)), is_old).conclusive() >= MIN_REQUESTS;
             has_doubt |= was_busy && new.conclusive() < MIN_REQUESTS;
-            has_doubt |= new.error_rate() - old.error_rate().max(beside.error_rate()) > limit as f64 / 100.0;
             all.add(&new);
         }
         Ok((all, has_doubt))
@@ -85,7 +101,7 @@ impl Traffic {
     fn refusal(&self, state: &State, job: &Job, deployment: &Deployment) -> Option<String> {
         let refusing = self.unreachable.values().flatten().filter(|instance| instance.is_refused);
         let mut own = refusing.filter_map(|instance| state.alloc(&instance.alloc_id)).filter(|alloc| alloc.deployment_id == deployment.id);
-        let alloc = own.find(|alloc| !alloc.is_terminal() && job.group(&alloc.task_group).and_then(TaskGroup::max_error_rate).is_some())?;
+        let alloc = own.find(|alloc| !alloc.is_terminal() && job.group(&alloc.task_group).is_some_and(TaskGroup::has_request_limit))?;
         Some(format!("allocation {} refuses connections from ingress", alloc.id.short()))
     }
 }
@@ -125,6 +141,7 @@ impl Judge {
 fn remark(new: &RequestCounts, interrupted: u64, silent: &[String]) -> String {
     let counted = match new.conclusive() {
         count @ ..MIN_REQUESTS => format!("too few requests to check max_error_rate: {} of {count} failed", new.failed()),
+        count if new.client_errors > 0 => format!("{} of {count} requests failed, and {} got status 4xx", new.failed(), new.client_errors),
         count => format!("{} of {count} requests failed", new.failed()),
     };
     let counted = if interrupted == 0 { counted } else { format!("{interrupted} requests failed while no instance ran; then {counted}") };

@@ -18,6 +18,60 @@ const FAILING_TIME: Nanos = Nanos::from_secs(10);
 /// A site works if, of at least this many latest requests, less than this share has failed.
 const WORKING: (u64, f64) = (5, 0.1);
 
+/// A span covers at least this time,
+const SPAN_TIME: Nanos = Nanos::from_mins(1);
+/// and this many requests to tell their share of errors,
+const ERROR_SPAN: u64 = 40;
+/// or their latency.
+const LATENCY_SPAN: u64 = 5;
+/// A symptom lasts if it shows in this many spans in a row.
+const SPANS: usize = 3;
+/// Fewer failures in a span are chance.
+const MIN_SPAN_FAILURES: u64 = 3;
+
+/// A site's latest requests in consecutive spans, newest first.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Trend {
+    errors: Vec<Span>,
+    latency: Vec<Span>,
+}
+
+/// Requests, and the age of the first.
+type Span = (RequestCounts, Nanos);
+
+impl Trend {
+    /// Whether more than `percent` of the requests keep failing. A span with an outage does not count, or its end would look like this.
+    pub fn errors(&self, percent: i64) -> SiteHealth {
+        let limit = percent as f64 / 100.0;
+        judge(
+            &self.errors,
+            |span| span.error_rate() > limit && span.error_rate() < FAILING.1 && span.failed() >= MIN_SPAN_FAILURES,
+            |span| span.failed() == 0 || span.error_rate() < limit / 2.0,
+        )
+    }
+
+    /// Whether most requests keep taking longer than `limit`.
+    pub fn latency(&self, limit: Nanos) -> SiteHealth {
+        judge(
+            &self.latency,
+            |span| span.slower_than(limit) > span.total() / 2 && span.error_rate() < FAILING.1,
+            |span| span.slower_than(limit) <= span.total() / 4,
+        )
+    }
+}
+
+fn judge(spans: &[Span], is_bad: impl Fn(&RequestCounts) -> bool, is_good: impl Fn(&RequestCounts) -> bool) -> SiteHealth {
+    match spans {
+        [(latest, _), ..] if is_good(latest) => SiteHealth::Working,
+        [.., (_, age)] if spans.len() == SPANS && spans.iter().all(|(span, _)| is_bad(span)) => {
+            let mut sum = RequestCounts::default();
+            spans.iter().for_each(|(span, _)| sum.add(span));
+            SiteHealth::Failing(sum, *age)
+        }
+        _ => SiteHealth::Unclear,
+    }
+}
+
 /// What a site's latest requests show.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SiteHealth {
@@ -35,7 +89,7 @@ pub(super) struct Window(BTreeMap<Nanos, RequestCounts>);
 impl Window {
     pub(super) fn add(&mut self, time: Nanos, requests: &RequestCounts) {
         let bucket = self.0.entry(Nanos(time.0.div_euclid(BUCKET.0).saturating_mul(BUCKET.0))).or_default();
-        bucket.add(&RequestCounts { latency: Vec::new(), ..*requests });
+        bucket.add(requests);
         if self.0.len() > MAX_BUCKETS {
             self.0.pop_first();
         }
@@ -63,6 +117,27 @@ impl Window {
             }
         }
         (sum, failures)
+    }
+
+    pub(super) fn trend(&self, now: Nanos) -> Trend {
+        Trend { errors: self.spans(ERROR_SPAN, now), latency: self.spans(LATENCY_SPAN, now) }
+    }
+
+    fn spans(&self, count: u64, now: Nanos) -> Vec<Span> {
+        let mut spans = Vec::new();
+        let mut sum = RequestCounts::default();
+        let mut end = self.last_time();
+        for (time, requests) in self.0.iter().rev() {
+            sum.add(requests);
+            if sum.conclusive() >= count && time.saturating_add(SPAN_TIME) <= end {
+                spans.push((std::mem::take(&mut sum), Nanos(now.0.saturating_sub(time.0))));
+                end = *time;
+            }
+            if spans.len() == SPANS {
+                break;
+            }
+        }
+        spans
     }
 
     pub(super) fn health(&self, now: Nanos) -> SiteHealth {

@@ -18,6 +18,7 @@ pub(super) const UPDATE: Schema = Schema {
         attr("auto_revert", "AutoRevert", Kind::Bool),
         attr("auto_promote", "AutoPromote", Kind::Bool),
         attr("max_error_rate", "MaxErrorRate", Kind::Int(0, 99)),
+        attr("max_success_drop", "MaxSuccessDrop", Kind::Int(0, 99)),
         attr("order", "Order", Kind::Enum(check_enum::<floe_model::rollout::UpdateOrder>)),
     ],
     ..EMPTY

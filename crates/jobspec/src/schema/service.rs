@@ -41,6 +41,8 @@ static INGRESS: Schema = Schema {
         attr("compress", "Compress", Kind::Bool),
         attr("maintenance", "Maintenance", Kind::Bool),
         attr("maintenance_page", "MaintenancePage", Kind::Text),
+        attr("tolerated_error_rate", "ToleratedErrorRate", Kind::Int(0, 100)),
+        attr("tolerated_latency", "ToleratedLatency", Kind::Duration),
         attr("protocol", "Protocol", Kind::Text),
         attr("allow", "Allow", Kind::TextList),
         attr("basic_auth", "BasicAuth", Kind::TextMap),

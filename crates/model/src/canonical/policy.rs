@@ -19,6 +19,7 @@ pub fn default_update() -> UpdateStrategy {
         auto_promote: Some(false),
         order: None,
         max_error_rate: None,
+        max_success_drop: None,
     }
 }
 
@@ -120,6 +121,7 @@ impl UpdateStrategy {
             auto_promote: self.auto_promote.or(parent.auto_promote),
             order: self.order.or(parent.order),
             max_error_rate: self.max_error_rate.or(parent.max_error_rate),
+            max_success_drop: self.max_success_drop.or(parent.max_success_drop),
         }
     }
 }

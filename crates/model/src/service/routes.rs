@@ -41,6 +41,12 @@ wire! {
         /// HTML. Empty selects a plain page.
         #[serde(skip_serializing_if = "String::is_empty")]
         "MaintenancePage" maintenance_page: String,
+        /// The percentage of failed requests that is no problem.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "ToleratedErrorRate" tolerated_error_rate: Option<i64>,
+        /// The median latency that is no problem. Zero tolerates any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "ToleratedLatency" tolerated_latency: Option<crate::Nanos>,
     }
 
     /// A rule that makes ingress nodes respond to matching requests with a redirect.
@@ -86,7 +92,13 @@ impl Service {
 
     /// The part of the `ingress` block that applies to each request.
     pub fn request_settings(&self) -> Ingress {
-        Ingress { canary_traffic: false, canary_hostnames: Vec::new(), ..self.ingress.as_deref().cloned().unwrap_or_default() }
+        Ingress {
+            canary_traffic: false,
+            canary_hostnames: Vec::new(),
+            tolerated_error_rate: None,
+            tolerated_latency: None,
+            ..self.ingress.as_deref().cloned().unwrap_or_default()
+        }
     }
 
     /// Whether both services handle the requests of a shared route identically.

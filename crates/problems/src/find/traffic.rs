@@ -1,4 +1,4 @@
-//! Sites whose requests fail, and instances that ingress cannot reach.
+//! Sites whose requests fail or are slow, and instances that ingress cannot reach.
 
 use crate::{
     Finding, Kind, Observations,
@@ -9,53 +9,112 @@ use floe_control::traffic::{SiteHealth, TrafficSummary};
 use floe_model::{
     Job, JobKey, Nanos, Timestamp,
     problem::{Hostname, ObjectType, Severity},
-    service::CheckStatus,
-    traffic::Site,
+    service::{CheckStatus, routes::services},
+    traffic::{RequestCounts, Site, latency_bound},
 };
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// From this share of failed requests, a site counts as down.
 const CRITICAL_RATE: f64 = 0.5;
+/// What the sites of new jobs tolerate.
+const DEFAULT_ERROR_PERCENT: i64 = 5;
+const DEFAULT_LATENCY: Nanos = Nanos::from_secs(5);
 
 pub(super) fn check(state: &State, observed: &Observations, now: Timestamp) -> Vec<Finding> {
     let mut seen = BTreeSet::new();
     let sites = observed.hostnames.iter().filter(|host| seen.insert((&host.hostname, &host.service)));
-    sites.filter_map(|host| failing(state, host, &observed.traffic, now)).chain(unreachable(state, &observed.traffic)).collect()
+    sites.filter_map(|host| of_site(state, host, &observed.traffic, now)).chain(unreachable(state, &observed.traffic)).collect()
 }
 
-fn failing(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timestamp) -> Option<Finding> {
+/// The site's worst symptom.
+fn of_site(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timestamp) -> Option<Finding> {
     let Hostname { hostname, namespace, job_id, service, .. } = host;
-    let (job, id) = (state.job(&JobKey::new(namespace.clone(), job_id.clone()))?, format!("{hostname}/{service}"));
+    let job = state.job(&JobKey::new(namespace.clone(), job_id.clone()))?;
+    let id = format!("{hostname}/{service}");
     let object = Object { namespace: namespace.as_str(), id: &id, ..Object::named(ObjectType::Hostname, hostname) };
-    let open = object.open_problem(state, Kind::RequestsFailing);
-    let (requests, age) =
-        match traffic.sites.get(&Site { namespace: namespace.clone(), hostname: hostname.clone(), service: service.clone() }) {
+    let site = Site { namespace: namespace.clone(), hostname: hostname.clone(), service: service.clone() };
+    let stated = services(job).find(|own| own.name == *service).and_then(|own| own.ingress.as_deref());
+    let is_new = state.is_new_job(job);
+    let percent = stated.and_then(|block| block.tolerated_error_rate).or(is_new.then_some(DEFAULT_ERROR_PERCENT));
+    let latency = stated.and_then(|block| block.tolerated_latency).or(is_new.then_some(DEFAULT_LATENCY));
+    let trend = traffic.trends.get(&site);
+
+    let mut symptoms = vec![(Symptom::Outage(percent.unwrap_or(0)), traffic.sites.get(&site).cloned())];
+    if let Some(percent) = percent {
+        symptoms.push((Symptom::Errors(percent), trend.map(|trend| trend.errors(percent))));
+    }
+    if let Some(limit) = latency.filter(|limit| *limit > Nanos::ZERO).and_then(latency_bound) {
+        symptoms.push((Symptom::Slow(limit), trend.map(|trend| trend.latency(limit))));
+    }
+    symptoms.into_iter().find_map(|(symptom, health)| {
+        let open = object.open_problem(state, symptom.kind());
+        let (requests, age) = match health {
             Some(SiteHealth::Failing(requests, age)) => (requests, age),
             Some(SiteHealth::Working) => return None,
             // Visitors who stay away are no recovery.
             Some(SiteHealth::Unclear) | None => return open.map(Finding::repeat),
         };
-    let (severity, amount) =
-        if requests.error_rate() >= CRITICAL_RATE { (Severity::Critical, "Most") } else { (Severity::Warning, "Many") };
-    // The text keeps its first figures, because each change is a Raft write.
-    if let Some(open) = open.filter(|open| open.severity >= severity) {
-        return Some(Finding::repeat(open));
+        let mut finding = symptom.describe(object, job, service, &requests)?.cause(last_change(state, job, now.plus(Nanos(-age.0))));
+        finding.problem.job_id = job_id.clone();
+        // The text keeps its first figures, because each change is a Raft write.
+        if let Some(open) = open.filter(|open| open.severity >= finding.problem.severity) {
+            finding = Finding::repeat(open);
+        }
+        Some(finding)
+    })
+}
+
+/// Each has the site's tolerance.
+#[derive(Clone, Copy)]
+enum Symptom {
+    Outage(i64),
+    Errors(i64),
+    Slow(Nanos),
+}
+
+impl Symptom {
+    fn kind(self) -> Kind {
+        match self {
+            Self::Outage(_) => Kind::RequestsFailing,
+            Self::Errors(_) => Kind::ErrorsElevated,
+            Self::Slow(_) => Kind::RequestsSlow,
+        }
     }
-    let verb = if requests.timeouts > requests.server_errors { "time out" } else { "fail" };
-    let (errors, timeouts, count) = (requests.server_errors, requests.timeouts, requests.conclusive());
-    let mut finding = Finding::new(object, Kind::RequestsFailing, severity, &format!("{amount} requests to {hostname} {verb}"))
-        .cause(format!(
-            "When this began, {errors} of {count} requests to service {service:?} got status 5xx, and {timeouts} got no response."
-        ))
-        .cause(last_change(state, job, now.plus(Nanos(-age.0))));
-    finding.problem.job_id = job_id.clone();
-    let undo = if job.app().is_some() { "floe rollback" } else { "floe job revert" };
-    let next = format!(
-        "Look for the error in the job's logs; if a bad change still runs, {undo} undoes it. \
-         This ends after 20 seconds of successful requests, at least five."
-    );
-    Some(finding.next(&next, job_command("logs -requests -tail", job)))
+
+    /// `None` if the site tolerates these requests.
+    fn describe(self, site: Object<'_>, job: &Job, service: &str, requests: &RequestCounts) -> Option<Finding> {
+        let RequestCounts { server_errors, timeouts, .. } = requests;
+        let verb = if timeouts > server_errors { "time out" } else { "fail" };
+        let of_all = format!("of {} requests to service {service:?}", requests.conclusive());
+        let mut figures = format!("{server_errors} {of_all} got status 5xx, and {timeouts} got no response");
+        let mut severity = Severity::Warning;
+        let (summary, end) = match self {
+            Self::Outage(percent) if requests.error_rate() <= percent as f64 / 100.0 => return None,
+            Self::Outage(_) => {
+                if requests.error_rate() >= CRITICAL_RATE {
+                    severity = Severity::Critical;
+                }
+                let amount = if severity == Severity::Critical { "Most" } else { "Many" };
+                (format!("{amount} requests to {} {verb}", site.name), "This ends after 20 seconds of successful requests, at least five.")
+            }
+            Self::Errors(percent) => (
+                format!("Over {percent}% of the requests to {} {verb}", site.name),
+                "If that is normal for this site, raise ingress.tolerated_error_rate.",
+            ),
+            Self::Slow(limit) => {
+                figures = format!("{} {of_all} took that long", requests.slower_than(limit));
+                (
+                    format!("Most requests to {} take over {limit}", site.name),
+                    "floe top shows a lack of CPU or memory. If that is normal for this site, raise ingress.tolerated_latency.",
+                )
+            }
+        };
+        let undo = if job.app().is_some() { "floe rollback" } else { "floe job revert" };
+        let next = format!("Look for the error in the job's logs; if a bad change still runs, {undo} undoes it. {end}");
+        let finding = Finding::new(site, self.kind(), severity, &summary).cause(format!("When this began, {figures}."));
+        Some(finding.next(&next, job_command("logs -requests -tail", job)))
+    }
 }
 
 /// Names the latest release or job version. A release counts even if it failed, because its migration may have run.

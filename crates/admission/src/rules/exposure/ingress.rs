@@ -36,7 +36,17 @@ pub(super) fn block(report: &mut Report, s: &Service, ingress: &Ingress) -> bool
         compress: _,
         maintenance: _,
         maintenance_page: _,
+        tolerated_error_rate,
+        tolerated_latency,
     } = ingress;
+    report.between("tolerated_error_rate", tolerated_error_rate.unwrap_or(0), 0, 100, "");
+    if let Some(limit) = tolerated_latency.filter(|limit| limit.0 != 0) {
+        match floe_model::traffic::latency_bound(limit) {
+            Some(bound) if bound == limit => {}
+            Some(bound) if limit.0 > 0 => report.warn(format!("tolerated_latency counts as {bound}, the next step that ingress measures")),
+            _ => report.error("tolerated_latency must be at most 30s; 0s tolerates any latency"),
+        }
+    }
     if s.all_hostnames().next().is_none() {
         report.error("the service has no host name; set hostnames");
     }

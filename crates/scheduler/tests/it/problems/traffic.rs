@@ -1,12 +1,14 @@
 //! Problems and rollouts that depend on requests, and the history of problems.
 
+mod alarms;
+
 use super::*;
 use crate::support::key;
 use floe_control::traffic::{Judge, Traffic};
 use floe_model::{
     deployment::{AWAITS_REQUESTS, DeploymentStatus},
     problem::Problem,
-    traffic::{RequestCounts, Site, TRAFFIC_SINCE, TrafficReport, TrafficRow, UnreachableInstance},
+    traffic::{LoggedRequest, RequestCounts, Site, TRAFFIC_SINCE, TrafficReport, TrafficRow, UnreachableInstance},
 };
 use floe_state::{Table, problems::MAX_ENDED_PROBLEMS};
 
@@ -17,12 +19,15 @@ struct Shop {
     judge: Judge,
     clock: Nanos,
     unreachable: Vec<UnreachableInstance>,
+    /// What the failing requests get.
+    failure: LoggedRequest,
 }
 
 fn public_shop() -> Job {
     let mut job = shop(1);
     job.task_groups[0].services[0].hostnames = vec!["shop.test".to_owned()];
     job.task_groups[0].update.get_or_insert_default().max_error_rate = Some(5);
+    job.task_groups[0].update.get_or_insert_default().max_success_drop = Some(50);
     job
 }
 
@@ -34,6 +39,7 @@ impl Shop {
             judge: Judge::default(),
             clock: Nanos::ZERO,
             unreachable: vec![],
+            failure: LoggedRequest { status: 500, ..Default::default() },
         };
         let (hostname, service) = ("shop.test".to_owned(), "shop".to_owned());
         shop.cluster.observed.hostnames =
@@ -58,14 +64,18 @@ impl Shop {
         let mut titles = Vec::new();
         for _ in 0..seconds {
             let (state, nodes) = (self.cluster.world.state.clone(), ["n1".into()]);
-            let row = |&(version, server_errors): &(u64, u64)| TrafficRow {
+            let row = |&(version, failures): &(u64, u64)| TrafficRow {
                 site: Site { namespace: "default".into(), hostname: "shop.test".to_owned(), service: "shop".to_owned() },
                 alloc_id: state
                     .allocs_of_job(&key("web"))
                     .find(|alloc| alloc.job_version() == version)
                     .map(|alloc| alloc.id.clone())
                     .unwrap_or_default(),
-                requests: RequestCounts { successful: 100 - server_errors, server_errors, ..Default::default() },
+                requests: {
+                    let mut counts = RequestCounts { successful: 100 - failures, ..Default::default() };
+                    (0..failures).for_each(|_| counts.count(&self.failure));
+                    counts
+                },
             };
             let rows = versions.iter().map(|version| (Nanos::ZERO, row(version))).collect();
             self.traffic.add(
@@ -107,7 +117,7 @@ fn an_outage_lasts_until_requests_succeed_and_is_remembered() {
 fn a_short_interruption_notifies_nothing() {
     let mut shop = Shop::new();
     for _ in 0..5 {
-        assert_eq!([shop.serve(90, &[(0, 0)]), shop.serve(12, &[(0, 100)])].concat(), NONE);
+        assert_eq!([shop.serve(130, &[(0, 0)]), shop.serve(12, &[(0, 100)])].concat(), NONE);
     }
 }
 
@@ -226,8 +236,10 @@ fn traffic_features_and_ended_problems_need_their_cluster_version() {
 
     let mut compressed = shop(1);
     compressed.task_groups[0].services[0].ingress.get_or_insert_default().compress = true;
-    for job in [public_shop(), compressed] {
+    let mut limited = public_shop();
+    limited.task_groups[0].update.get_or_insert_default().max_success_drop = None;
+    for (job, version) in [(limited, TRAFFIC_SINCE), (compressed, TRAFFIC_SINCE), (public_shop(), 16)] {
         let request = floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
-        assert_eq!(Command::RegisterJob(request).since(), TRAFFIC_SINCE);
+        assert_eq!(Command::RegisterJob(request).since(), version);
     }
 }

@@ -1,0 +1,71 @@
+//! What a site tolerates, and the causes that its problems name.
+
+use super::*;
+
+#[test]
+fn errors_and_slow_pages_are_notified_when_they_last() {
+    for (status, seconds, share, summary) in [
+        (500, 0, 14, "Over 5% of the requests to shop.test fail"),
+        (0, 9, 14, "Over 5% of the requests to shop.test time out"),
+        (200, 8, 100, "Most requests to shop.test take over 5s"),
+    ] {
+        let mut shop = Shop::new();
+        shop.failure = LoggedRequest { status, latency: Nanos::from_secs(seconds), ..Default::default() };
+        assert_eq!([shop.serve(200, &[(0, 3)]), shop.serve(80, &[(0, share)]), shop.serve(200, &[(0, 0)])].concat(), NONE);
+        assert_eq!(shop.serve(220, &[(0, share)]), [format!("Warning: {summary}")]);
+        assert_eq!(shop.serve(100, &[(0, 0)]), [format!("Resolved: {summary}")]);
+    }
+}
+
+#[test]
+fn the_end_of_a_long_outage_is_no_new_problem() {
+    let mut shop = Shop::new();
+    shop.failure.latency = Nanos::from_secs(9);
+    assert_eq!(shop.serve(300, &[(0, 100)]).len(), 1);
+    assert_eq!(shop.serve(200, &[(0, 0)]), ["Resolved: Most requests to shop.test fail"]);
+    assert_eq!(shop.cluster.world.state.ended_problems().count(), 1);
+}
+
+#[test]
+fn a_site_states_what_it_tolerates() {
+    for (percent, limit, status, share, messages) in [(40, 0, 500, 30, 0), (1, 0, 500, 3, 1), (5, 0, 200, 100, 0), (5, 1, 200, 100, 1)] {
+        let mut shop = Shop::new();
+        let mut job = with_new_env(&public_shop(), "first");
+        let block = job.task_groups[0].services[0].ingress.get_or_insert_default();
+        block.tolerated_error_rate = Some(percent);
+        block.tolerated_latency = Some(Nanos::from_secs(limit));
+        shop.cluster.submit(&job);
+        shop.cluster.report_all("web", None);
+        shop.serve(20, &[(1, 0)]);
+        shop.failure = LoggedRequest { status, latency: Nanos::from_secs(if limit == 0 { 8 } else { 2 }), ..Default::default() };
+        assert_eq!(shop.serve(240, &[(1, share)]).len(), messages, "{percent} {limit}");
+    }
+}
+
+#[test]
+fn only_jobs_after_the_upgrade_get_the_default_tolerances() {
+    let mut world = World::default();
+    world.run(Command::SetClusterVersion { version: 15 });
+    world.register(&service(1));
+    world = world.upgraded();
+    world.register(&service(2));
+    world.register(&job("new", JobType::Service, 1));
+    let state = State::decode(&world.state.encode()).unwrap();
+    assert_eq!(["web", "new"].map(|id| state.is_new_job(state.job(&key(id)).unwrap())), [false, true]);
+}
+
+#[test]
+fn a_version_that_refuses_every_page_fails() {
+    for (before, during, expected) in [
+        (&[(0, 10)][..], 100, "gave status 4xx or failed for 100 of 100 requests, against 600 of 6000 before - rolling back"),
+        (&[(0, 60)], 70, "successfully - 0 of 1600 requests failed, and 1120 got status 4xx"),
+        (&[], 100, "successfully - 0 of 1600 requests failed, and 1600 got status 4xx"),
+    ] {
+        let mut shop = Shop::new();
+        shop.failure.status = 400;
+        shop.serve(60, before);
+        shop.deploy("second");
+        shop.serve(20, &[(1, during)]);
+        assert!(shop.deployment(1).contains(expected), "{}", shop.deployment(1));
+    }
+}
