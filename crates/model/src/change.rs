@@ -34,6 +34,7 @@ pub fn clear_server_fields(job: &mut Job) {
     job.version_tag = blank.version_tag;
     job.release = blank.release;
     job.secret_indexes = blank.secret_indexes;
+    job.secret_change = blank.secret_change;
     job.leave_rollout();
     for scaling in job.task_groups.iter_mut().filter_map(|group| group.scaling.as_mut()) {
         let ScalingPolicy { policy_type, min, max, policy, enabled, .. } = std::mem::take(scaling);

@@ -80,6 +80,9 @@ wire! {
         /// floe extension: for each group, the index at which `var set` last changed a key of its `secret` blocks.
         #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
         "SecretIndexes" secret_indexes: std::collections::BTreeMap<String, u64>,
+        /// floe extension: the `var set` that made this version.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "SecretChange" secret_change: Option<Box<crate::secret::SecretChange>>,
     }
 
     /// A tag that names a job version and keeps it from being pruned.

@@ -10,6 +10,16 @@ pub const VAULT_PATHS_ATTRIBUTE: &str = "vault.paths";
 /// The start of the driver error for a secret that lacks a key, or that the task may not read. Servers recognize the error by it.
 pub const UNUSABLE: &str = "cannot use secret";
 
+wire! {
+    /// A `var set` that rolled a job.
+    pub struct SecretChange {
+        "Path" path: String,
+        /// The changed keys that the job names.
+        "Keys" keys: Vec<String>,
+        "Time" time: crate::Timestamp,
+    }
+}
+
 /// One `${secret.NAME.KEY}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {
@@ -90,6 +100,15 @@ impl References {
 
 fn declares(task: &Task, block: &str) -> bool {
     task.secrets.iter().any(|secret| secret.name == block)
+}
+
+impl Job {
+    /// Whether a task refers to this key of any of its secrets.
+    pub fn names_secret_key(&self, key: &str) -> bool {
+        let mut all =
+            self.task_groups.iter().flat_map(|group| group.tasks.iter().flat_map(move |task| References::of(self, group, task).0));
+        all.any(|reference| reference.key == key)
+    }
 }
 
 impl TaskState {

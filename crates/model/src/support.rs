@@ -72,6 +72,7 @@ fn check(job: &Job) -> Report {
         version_tag: _,
         release: _,
         secret_indexes: _,
+        secret_change: _,
         // Checked below.
         task_groups,
         payload,

@@ -118,8 +118,17 @@ fn fold_follow_ups(tracked: &mut [Tracked], now: Timestamp) {
             entry.severity = entry.severity.max(notified.severity);
         }
     }
+    // Ingress misses a node before the servers do. That the node is down is then news, with all that follows from it.
+    let of_kind = |kind: Kind| tracked.iter().filter(move |entry| entry.problem.kind == kind.name());
+    let was_missed =
+        |name: &String| of_kind(Kind::InstanceUnreachable).any(|entry| entry.incident().is_some() && entry.problem.node_name == *name);
+    let down = of_kind(Kind::NodeDown).filter(|entry| entry.pending().is_some());
+    let explained: BTreeSet<String> = down.map(|entry| entry.problem.node_name.clone()).filter(was_missed).collect();
     // A rollback changes what runs, so it is news even if its cause was notified.
     for entry in tracked.iter_mut().filter(|entry| entry.is_due() && !crate::find::is_rollback(&entry.problem)) {
+        if explained.contains(&entry.problem.node_name) {
+            continue;
+        }
         let severity = entry.problem.severity;
         if let Some(earlier) = recent.get(&owned(subject(&entry.problem))).filter(|earlier| earlier.severity >= severity) {
             entry.problem.notified = Some(Notified { severity, ..earlier.clone() });

@@ -1,6 +1,6 @@
 //! Helpers for the text of problems.
 
-use floe_model::{Job, Nanos, Timestamp, ids::DEFAULT_NAMESPACE};
+use floe_model::{Job, Namespace, Nanos, Timestamp, ids::DEFAULT_NAMESPACE};
 
 /// Maximum number of characters in one line of a problem.
 const MAX_LINE_CHARS: usize = 400;
@@ -40,9 +40,13 @@ pub(crate) fn shell_word(word: &str) -> String {
 
 /// A command that takes the job as its argument.
 pub(crate) fn job_command(command: &str, job: &Job) -> String {
-    let namespace = if job.namespace == DEFAULT_NAMESPACE { String::new() } else { format!(" -namespace {}", job.namespace) };
-    let separator = if job.id.as_str().starts_with('-') { " --" } else { "" };
-    format!("floe {command}{namespace}{separator} {}", shell_word(job.id.as_str()))
+    command_in(command, &job.namespace, job.id.as_str())
+}
+
+pub(crate) fn command_in(command: &str, namespace: &Namespace, argument: &str) -> String {
+    let namespace = if *namespace == DEFAULT_NAMESPACE { String::new() } else { format!(" -namespace {namespace}") };
+    let separator = if argument.starts_with('-') { " --" } else { "" };
+    format!("floe {command}{namespace}{separator} {}", shell_word(argument))
 }
 
 pub(crate) fn plural(count: usize, noun: &str) -> String {

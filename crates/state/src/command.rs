@@ -298,6 +298,9 @@ pub enum Command {
         change: Box<VariableChange>,
         /// The jobs to roll, each with its groups.
         readers: Vec<(JobKey, BTreeSet<String>)>,
+        /// The changed keys that any of them names. The others stay encrypted.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        keys: Vec<String>,
     },
     /// Adds a console.
     OpenConsole(Box<Job>),
@@ -340,6 +343,7 @@ impl Command {
             Command::App(_) => APPS_SINCE,
             Command::RegisterJob(r) if r.job.uses_database_features() => floe_model::backup_policy::DATABASES_SINCE,
             Command::RegisterJob(r) if r.job.uses_alarm_features() => floe_model::traffic::ALARMS_SINCE,
+            Command::ChangeSecret { keys, .. } if !keys.is_empty() => floe_model::traffic::ALARMS_SINCE,
             Command::Release(change) if change.describes_app() => APPS_SINCE,
             Command::Release(_) | Command::ChangeSecret { .. } | Command::OpenConsole(_) | Command::RenewConsole(_) => RELEASES_SINCE,
             Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,

@@ -50,6 +50,7 @@ pub(super) fn job(report: &mut Report, job: &Job) {
         version_tag: _,
         release: _,
         secret_indexes: _,
+        secret_change: _,
     } = job;
     job_id(report, id.as_str());
     names::bounded_name(report, "name", name, MAX_JOB_ID_BYTES);

@@ -1,5 +1,6 @@
 //! Problems in the CLI and the API, and their delivery to webhooks.
 
+mod causes;
 mod host_health;
 mod leaks;
 mod receivers;

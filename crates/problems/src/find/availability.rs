@@ -133,6 +133,11 @@ pub(super) fn lacking<'a>(state: &State, job: &'a Job, allocs: &[&'a Allocation]
     groups.filter(|health| health.passing < health.desired(job).max(1)).collect()
 }
 
+/// Whether none of the job's groups has a passing instance.
+pub(super) fn is_down(state: &State, job: &Job) -> bool {
+    !state.allocs_of_job(&job.key()).any(|alloc| is_running(state, alloc) && failing_check(alloc).is_none())
+}
+
 /// `is_explained` says that another problem of the job gives the reason for missing instances.
 pub(super) fn check(state: &State, job: &Job, mut lacking: Vec<GroupHealth<'_>>, now: Timestamp, is_explained: bool) -> Option<Finding> {
     let (key, object) = (job.key(), Object::job(job));

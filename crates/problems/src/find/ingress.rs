@@ -67,7 +67,11 @@ fn floating_ip(status: &FloatingIpStatus) -> Option<Finding> {
 fn certificate(state: &State, host: &Hostname, can_order: bool, now: Timestamp) -> Option<Finding> {
     let name = &host.hostname;
     let object = Object { namespace: host.namespace.as_str(), ..Object::named(ObjectType::Hostname, name) };
-    let see_caddy = ("Verify that the name resolves to the ingress nodes. Caddy's log has the reason.", "journalctl -u floe-ingress");
+    let see_caddy = (
+        "Verify that the name resolves to the ingress nodes, and that ports 80 and 443 are open. Caddy's log has the reason; on NixOS, that \
+         is journalctl -u floe-ingress.",
+        format!("curl -I {}", crate::text::shell_word(&format!("http://{name}/"))),
+    );
     let Some(certificate) = &host.certificate else {
         let finding = |severity| Finding::new(object, Kind::CertificateMissing, severity, &format!("{name} has no usable certificate"));
         if !host.error.is_empty() {

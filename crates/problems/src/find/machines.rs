@@ -89,7 +89,8 @@ fn newest_ready_nodes(state: &State) -> BTreeMap<&str, u64> {
 fn down(node: &Node) -> Finding {
     let (severity, grace) = if is_drained(node) { (Severity::Warning, MAINTENANCE_GRACE) } else { (Severity::Critical, Nanos::ZERO) };
     let next = format!(
-        "Check that the machine is up, that its agent runs, and that it can reach the servers. If it is gone for good, run floe node revoke {}.",
+        "Check that the machine is up, that its agent runs, and that it can reach the servers. If it is gone for good, run floe node revoke {}, \
+         or floe node replace to also restore its volumes elsewhere.",
         short(node.id.as_str())
     );
     let finding = Finding::new(node_object(node), Kind::NodeDown, severity, &format!("Node {} is {}", node.name, node.status))

@@ -23,6 +23,7 @@ mod releases;
 mod replication;
 mod repository;
 mod scaling;
+mod suspects;
 mod traffic;
 mod turns;
 mod volume_data;
@@ -90,6 +91,12 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
     let unavailable = availability::check(state, job, lacking, now, crash_loop.is_some() || blocked.is_some());
     let unavailable =
         unavailable.map(|found| if crash_loop.is_none() { found.causes(crashes::unrecovered_kill(state, job)) } else { found });
+    // A lost node is explanation enough.
+    let explain = |found: Finding| {
+        if blocked.is_none() && found.problem.node_name.is_empty() { suspects::add(state, job, found, now) } else { found }
+    };
+    let unavailable = unavailable.map(explain);
+    let crash_loop = crash_loop.map(explain);
     // A planned stop is listed, but is notified only if it outlasts its time.
     let is_planned = (unavailable.is_some() || blocked.is_some()) && volumes::is_planned_stop(state, job, now);
     let [unavailable, blocked] =

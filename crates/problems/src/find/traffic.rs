@@ -1,5 +1,6 @@
 //! Sites whose requests fail or are slow, and instances that ingress cannot reach.
 
+use super::suspects;
 use crate::{
     Finding, Kind, Observations,
     finding::Object,
@@ -57,11 +58,15 @@ fn of_site(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timest
         };
         let mut finding = symptom.describe(object, job, service, &requests)?.cause(last_change(state, job, now.plus(Nanos(-age.0))));
         finding.problem.job_id = job_id.clone();
+        let is_waiting = matches!(symptom, Symptom::Slow(_)) || requests.timeouts > requests.server_errors;
+        if is_waiting && let Some(advice) = suspects::unchecked(state, job) {
+            finding.problem.next_step.insert_str(0, &format!("{} ", crate::one_line(&advice)));
+        }
         // The text keeps its first figures, because each change is a Raft write.
         if let Some(open) = open.filter(|open| open.severity >= finding.problem.severity) {
             finding = Finding::repeat(open);
         }
-        Some(finding)
+        Some(suspects::add(state, job, finding, now))
     })
 }
 
@@ -110,8 +115,12 @@ impl Symptom {
                 )
             }
         };
-        let undo = if job.app().is_some() { "floe rollback" } else { "floe job revert" };
-        let next = format!("Look for the error in the job's logs; if a bad change still runs, {undo} undoes it. {end}");
+        let undo = match job.app() {
+            _ if job.version == 0 => "",
+            Some(_) => "; if a bad change still runs, floe rollback undoes it",
+            None => "; if a bad change still runs, floe job revert undoes it",
+        };
+        let next = format!("Look for the error in the job's logs{undo}. {end}");
         let finding = Finding::new(site, self.kind(), severity, &summary).cause(format!("When this began, {figures}."));
         Some(finding.next(&next, job_command("logs -requests -tail", job)))
     }
@@ -164,7 +173,9 @@ fn unreachable(state: &State, traffic: &TrafficSummary) -> Vec<Finding> {
             true => {
                 "Make the task listen on the service's port and on 0.0.0.0, not on loopback. A check keeps requests away until it does."
             }
-            false => "Check the firewall and the network between these nodes, and that the task does not hang.",
+            false => {
+                "See whether that node is up. Check the firewall and the network between these nodes, and that the task does not hang."
+            }
         };
         let summary = format!("Ingress cannot reach {amount} of {}", worst.site.hostname);
         let mut finding = Finding::new(Object::job(state.job(key)?), Kind::InstanceUnreachable, severity, &summary).causes(causes);

@@ -133,7 +133,7 @@ fn releases_wait_for_cluster_version_15() {
     for command in [
         releases::begin(&w.state, releases::deploy(&w.state, &request(app("1"))).unwrap()).unwrap().into(),
         Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }),
-        Command::ChangeSecret { change: Box::new(change), readers: Vec::new() },
+        Command::ChangeSecret { change: Box::new(change), readers: Vec::new(), keys: Vec::new() },
         Command::OpenConsole(Box::new(service(1))),
         Command::RenewConsole(key("web")),
     ] {

@@ -123,7 +123,11 @@ async fn try_edit(ctx: &Ctx, key: &VariableKey, edit: &VariableEdit) -> Result<O
     let rolled = readers.iter().map(|reader| (reader.0.key(), groups(reader))).filter(|(_, groups)| !groups.is_empty()).collect();
     let check_index = Some(state.variable(key).map_or(0, |row| row.modify_index));
     let change = Box::new(VariableChange::Put { key: key.clone(), items: encrypt(server, key, &new).await?, check_index });
-    let (index, outcome) = match server.propose(Command::ChangeSecret { change, readers: rolled }).await {
+    let mut keys = Vec::new();
+    if state.cluster_version() >= floe_model::traffic::ALARMS_SINCE {
+        keys.extend(changed.iter().filter(|key| readers.iter().any(|reader| reader.keys().contains(key))).cloned());
+    }
+    let (index, outcome) = match server.propose(Command::ChangeSecret { change, readers: rolled, keys }).await {
         Err(ServerError::Refused(Refusal::Variable(VariableRefusal::Conflict { .. }))) => return Ok(None),
         written => written?,
     };

@@ -133,7 +133,7 @@ impl Writer<'_> {
             Command::CancelRotation { round } => self.cancel_rotation(*round),
             Command::Keyring(change) => self.keyring(change),
             Command::Variable(change) => self.variable(change),
-            Command::ChangeSecret { change, readers } => self.change_secret(change, readers),
+            Command::ChangeSecret { change, readers, keys } => self.change_secret(change, readers, keys),
             Command::Csi(change) => self.csi(change),
             Command::Drain(change) => self.drain(change),
             Command::HostVolume(change) => self.host_volume(change),

@@ -6,7 +6,7 @@ use crate::{
     keyring::KeyState,
     variables::{MAX_ENCRYPTED_BYTES, MAX_TOTAL_ENCRYPTED_BYTES, MAX_VARIABLES, Reencrypted, VariableChange, VariableRefusal},
 };
-use floe_model::{EvalTrigger, JobKey, KeyId, Sealed, Variable, VariableKey};
+use floe_model::{EvalTrigger, JobKey, KeyId, Sealed, Variable, VariableKey, secret::SecretChange};
 use std::{collections::BTreeSet, sync::Arc};
 
 impl Writer<'_> {
@@ -35,7 +35,12 @@ impl Writer<'_> {
     }
 
     /// Gives each reader a version that differs only in its secret indexes, and so rolls out like any other update.
-    pub(super) fn change_secret(&mut self, change: &VariableChange, readers: &[(JobKey, BTreeSet<String>)]) -> Result<Outcome, Refusal> {
+    pub(super) fn change_secret(
+        &mut self,
+        change: &VariableChange,
+        readers: &[(JobKey, BTreeSet<String>)],
+        keys: &[String],
+    ) -> Result<Outcome, Refusal> {
         self.variable(change)?;
         let mut evals = Vec::new();
         for (key, groups) in readers {
@@ -50,6 +55,12 @@ impl Writer<'_> {
             (job.version, job.version_tag, job.stable) = (old.version + 1, None, false);
             (job.job_modify_index, job.submit_time) = (self.index, self.now.0);
             job.leave_rollout();
+            if let VariableChange::Put { key, .. } = change
+                && !keys.is_empty()
+            {
+                let keys = keys.iter().filter(|key| old.names_secret_key(key)).cloned().collect();
+                job.secret_change = Some(Box::new(SecretChange { path: key.path.clone(), keys, time: self.now }));
+            }
             // The same code has had its migrations.
             if self.state.migrations_of(&old).next().is_some() && old.stable {
                 job.release.get_or_insert_default().awaited = self.state.migrations_of(&old).map(|other| other.id.clone()).collect();

@@ -44,7 +44,7 @@ pub(super) fn block(report: &mut Report, s: &Service, ingress: &Ingress) -> bool
         match floe_model::traffic::latency_bound(limit) {
             Some(bound) if bound == limit => {}
             Some(bound) if limit.0 > 0 => report.warn(format!("tolerated_latency counts as {bound}, the next step that ingress measures")),
-            _ => report.error("tolerated_latency must be at most 30s; 0s tolerates any latency"),
+            _ => report.error("tolerated_latency must be from 0s to 30s; 0s tolerates any latency"),
         }
     }
     if s.all_hostnames().next().is_none() {

@@ -69,3 +69,24 @@ fn a_version_that_refuses_every_page_fails() {
         assert!(shop.deployment(1).contains(expected), "{}", shop.deployment(1));
     }
 }
+
+#[test]
+fn a_failing_site_names_its_dependency() {
+    for (is_down, expected) in [(true, "Check job \"db\" first.\n  $ floe job status db"), (false, "at most a TCP check: db.")] {
+        let mut shop = Shop::new();
+        shop.cluster.submit(&job("db", JobType::Service, 1));
+        shop.cluster.report_all("db", None);
+        let mut site = with_new_env(&public_shop(), "second");
+        site.task_groups[0].depends_on.push(floe_model::dependency::Dependency { job: "db".to_owned(), ..Default::default() });
+        shop.cluster.submit(&site);
+        shop.cluster.report_all("web", None);
+        shop.serve(30, &[(1, 0)]);
+        if is_down {
+            shop.cluster.world.run(Command::DeregisterJob { key: key("db"), purge: false, no_shutdown_delay: false });
+        }
+        shop.failure = LoggedRequest { latency: Nanos::from_secs(9), ..Default::default() };
+        shop.serve(25, &[(1, 100)]);
+        let text = shop.cluster.pass(30).remove(0).text;
+        assert!(text.contains(expected), "{text}");
+    }
+}
