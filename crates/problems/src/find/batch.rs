@@ -15,6 +15,7 @@ use floe_model::{
     Job, JobStatus, Nanos, TaskState, Timestamp,
     alloc::TaskPhase,
     problem::{RunStatus, Severity},
+    release::ReleaseStatus,
 };
 use floe_state::State;
 
@@ -36,8 +37,20 @@ pub(super) fn of_job(state: &State, job: &Job, now: Timestamp) -> Vec<Finding> {
     if job.status != JobStatus::Dead {
         return [unfinished(state, job, job, now), conditions::check(job, conditions::of_live_tasks(state, job))].concat();
     }
+    if is_rolled_back(state, job) {
+        return Vec::new();
+    }
     let finding = Finding::new(Object::job(job), Kind::RunFailed, Severity::Warning, &format!("Job {:?} failed", job.id));
     Vec::from_iter(explain_failure(state, job, finding))
+}
+
+/// Whether the job is a migration that a later release has done without. After an automatic one, the failure is still news.
+fn is_rolled_back(state: &State, job: &Job) -> bool {
+    let Some(latest) = job.app().and_then(|app| state.latest_release(&job.namespace, app)) else { return false };
+    job.is_migration()
+        && latest.status == ReleaseStatus::Successful
+        && latest.create_time > Timestamp(job.submit_time)
+        && latest.person != floe_control::releases::AUTOMATIC
 }
 
 /// Checks a periodic or parameterized job by its newest finished run and its oldest unfinished one.

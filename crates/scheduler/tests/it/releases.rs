@@ -182,6 +182,19 @@ fn failed_migration_changes_nothing_and_runs_once_per_deploy() {
 }
 
 #[test]
+fn problem_of_a_failed_migration_ends_with_the_rollback() {
+    let has_problem = |w: &World| floe_problems::find::in_jobs(&w.state, w.now).iter().any(|found| found.problem.kind == "run-failed");
+    let mut w = released(&["1"]);
+    deploy(&mut w, "2").unwrap();
+    migrate(&mut w, Failed);
+    assert!(has_problem(&w));
+    w.advance_clock(5);
+    roll_back(&mut w).unwrap();
+    assert_eq!(finish(&mut w), Status::Successful);
+    assert!(!has_problem(&w));
+}
+
+#[test]
 fn job_that_is_stopped_before_its_turn_stays_stopped() {
     let mut w = released(&["1"]);
     deploy(&mut w, "2").unwrap();

@@ -121,6 +121,13 @@ impl Writer<'_> {
         let eval_id = if job.is_template() { EvalId::default() } else { self.new_eval(&job, EvalTrigger::JobDeregister, |_| {}) };
         self.cancel_blocked(key, "the job was stopped", |_| true);
         self.cancel_deployments(key, "Cancelled because job is stopped");
+        if purge && job.is_template() && self.state.is_new_job(&job) {
+            // Nothing would list them, or report that one hangs.
+            let runs = self.state.children_of(&job).filter(|run| !run.stop && run.status != JobStatus::Dead);
+            for run in runs.map(|run| run.key()).collect::<Vec<_>>() {
+                self.deregister_job(&run, false, no_shutdown_delay)?;
+            }
+        }
         if purge {
             self.remove_job(key);
         } else {

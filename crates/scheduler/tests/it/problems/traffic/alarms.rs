@@ -90,3 +90,17 @@ fn a_failing_site_names_its_dependency() {
         assert!(text.contains(expected), "{text}");
     }
 }
+
+#[test]
+fn a_run_ends_with_its_purged_parent() {
+    for purge in [false, true] {
+        let mut cluster = Cluster::new(1);
+        let periodic = Some(PeriodicConfig { specs: vec!["0 0 1 1 *".to_owned()], ..PeriodicConfig::default() });
+        cluster.submit(&Job { periodic, ..job("report", JobType::Batch, 1) });
+        cluster.world.run(Command::LaunchChild(Box::new(LaunchChild { parent: key("report"), cause: LaunchCause::Force })));
+        cluster.pass(1);
+        cluster.world.run(Command::DeregisterJob { key: key("report"), purge, no_shutdown_delay: false });
+        cluster.pass(1);
+        assert_eq!(cluster.world.state.allocs().map(|alloc| alloc.is_terminal()).collect::<Vec<_>>(), [purge]);
+    }
+}
