@@ -101,7 +101,11 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
     let is_planned = (unavailable.is_some() || blocked.is_some()) && volumes::is_planned_stop(state, job, now);
     let [unavailable, blocked] =
         [unavailable, blocked].map(|found| found.map(|found| if is_planned { volumes::planned(found) } else { found }));
-    [unavailable, crash_loop, blocked, deployments::check(state, job, now)].into_iter().flatten().chain(faults).collect()
+    [unavailable, crash_loop, blocked, deployments::check(state, job, now), scaling::left_at_zero(state, job)]
+        .into_iter()
+        .flatten()
+        .chain(faults)
+        .collect()
 }
 
 /// The problems of nodes, servers, ingress, volumes and the cluster.

@@ -35,3 +35,18 @@ pub(super) fn check(state: &State, errors: &ScalingErrors) -> Vec<Finding> {
     });
     jobs.chain(pools).map(|finding| finding.grace(GRACE)).collect()
 }
+
+/// A group of a named app that was scaled to 0 by hand, and may have been forgotten.
+pub(super) fn left_at_zero(state: &State, job: &floe_model::Job) -> Option<Finding> {
+    const GRACE: Nanos = Nanos::from_mins(15);
+    let group = job.task_groups.iter().find(|group| {
+        group.count() == 0
+            && group.scaling.is_none()
+            && state.scaling_events(&job.key()).is_some_and(|events| events.last_scaled.contains_key(&group.name))
+    })?;
+    state.named_app(&job.namespace).filter(|app| app.stage.is_empty())?;
+    let summary = format!("Group {:?} of job {:?} was scaled to 0", group.name, job.id);
+    let command = format!("{} {} 1", crate::text::job_command("job scale", job), crate::text::shell_word(&group.name));
+    let finding = Finding::new(Object::job(job), Kind::ScaledToZero, Severity::Warning, &summary);
+    Some(finding.next("Scale it up again. If it is no longer needed, remove it from the app's file.", command).grace(GRACE))
+}

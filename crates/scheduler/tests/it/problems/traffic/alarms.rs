@@ -104,3 +104,27 @@ fn a_run_ends_with_its_purged_parent() {
         assert_eq!(cluster.world.state.allocs().map(|alloc| alloc.is_terminal()).collect::<Vec<_>>(), [purge]);
     }
 }
+
+#[test]
+fn a_named_apps_group_at_zero_is_notified() {
+    use floe_state::{
+        apps::{App, AppChange},
+        scaling::ScaleJob,
+    };
+    let mut cluster = Cluster::with_shop(1, 1);
+    let request = ScaleJob {
+        key: key("web"),
+        group: "g".to_owned(),
+        count: Some(0),
+        message: String::new(),
+        error: false,
+        meta: [].into(),
+        enforce_index: None,
+    };
+    cluster.world.run(Command::ScaleJob(Box::new(request)));
+    assert_eq!(cluster.titles(1_000), NONE);
+    let app = App { namespace: "default".into(), name: "default".to_owned(), ..App::default() };
+    cluster.world.run(Command::App(Box::new(AppChange::Create(app))));
+    assert_eq!(cluster.titles(800), NONE);
+    assert_eq!(cluster.titles(200), ["Warning: Group g of job web was scaled to 0"]);
+}
