@@ -307,10 +307,10 @@ impl<'a> Monitor<'a> {
             let keys = super::rollout::deployment::describe(deployment, self.verbose);
             self.progress.show(keys.spaced().then(View::line("")).only(Layout::Nomad));
             return Some(if deployment.status == DeploymentStatus::Successful {
-                self.progress.done(&format!("healthy: deployment {id} is successful"));
+                self.report(true, &format!("healthy: deployment {id} is successful"));
                 Outcome::Success
             } else {
-                self.progress.failed(&format!("deployment {id} is {}: {}", deployment.status, deployment.status_description));
+                self.report(false, &format!("deployment {id} is {}: {}", deployment.status, deployment.status_description));
                 Outcome::Failure
             });
         }

@@ -125,8 +125,9 @@ pub(super) async fn run(
         let is_news = |plan: &&JobPlanResponse| {
             plan.diff.as_ref().is_some_and(|diff| diff.diff_type == DiffType::Edited) || !plan.failed_tg_allocs.is_empty()
         };
-        let shown =
-            planned.plans.get(job.id.as_str()).filter(|plan| detail != Detail::Brief && (!is_compose || args.verbose || is_news(plan)));
+        let is_shown =
+            |plan: &&JobPlanResponse| args.verbose || is_news(plan) || (!is_compose && (sources.len() == 1 || plan::has_changes(plan)));
+        let shown = planned.plans.get(job.id.as_str()).filter(|plan| detail != Detail::Brief && is_shown(plan));
         if let Some(mut plan) = shown.cloned() {
             plan::count_whole_rollouts(&mut plan);
             plan::show_changes(&plan, job.job_type, args.verbose);
@@ -136,13 +137,15 @@ pub(super) async fn run(
     let is_changed = |job: &&Job| planned.plans.get(job.id.as_str()).is_some_and(plan::has_changes);
     name_default_limits(sources.iter().map(|source| &source.job).filter(is_changed));
     release::summarize(&planned).print();
+    let unchanged: Vec<_> = planned.plans.iter().filter(|(_, plan)| !plan::has_changes(plan)).map(|(id, _)| id.as_str().into()).collect();
     let is_unchanged = !planned.plans.values().any(plan::has_changes);
     if is_unchanged && is_compose && !args.pull && !images(sources).all(is_pushed) {
         output::line("  floe deploy -pull looks for newer images under the same tags");
     }
     if is_unchanged && !is_compose {
         let services = sources.iter().filter(|source| !source.job.job_type.is_batch());
-        services.flat_map(|source| image_hints(client, &source.job)).for_each(|hint| output::line(format!("  {hint}")));
+        let hints: std::collections::BTreeSet<_> = services.flat_map(|source| image_hints(client, &source.job)).collect();
+        hints.iter().for_each(|hint| output::line(format!("  {hint}")));
     }
     if args.dry_run {
         return Ok(Attempt::Ended(ExitCode::SUCCESS));
@@ -175,6 +178,6 @@ pub(super) async fn run(
     Ok(Attempt::Ended(if args.detach {
         release::detached(client, &release).print()
     } else {
-        release::follow(client, release, detail).await?
+        release::follow(client, release, detail, &unchanged).await?
     }))
 }

@@ -38,13 +38,18 @@ pub(in crate::commands) enum Detail {
     Verbose,
 }
 
-/// Follows a release, and the rollback that `auto_revert` may start after it.
-pub(in crate::commands) async fn follow(client: &ApiClient, release: Release, detail: Detail) -> anyhow::Result<ExitCode> {
+/// Follows a release, and the rollback that `auto_revert` may start after it. The success of the `unchanged` jobs is no news.
+pub(in crate::commands) async fn follow(
+    client: &ApiClient,
+    release: Release,
+    detail: Detail,
+    unchanged: &[JobId],
+) -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;
     let (status, cancel) = (hint(client, "releases status -monitor", &release), hint(client, "releases cancel", &release));
     let goes_on = format!("the servers go on with the release: follow it with `{status}`, or stop it with `{cancel}`");
     let to_the_end = async {
-        let ended = Follower::new(client, detail).run(release).await?;
+        let ended = Follower { unchanged, ..Follower::new(client, detail) }.run(release).await?;
         if ended.is_running() {
             output::line(format!("Once there is capacity, {goes_on}"));
             View::line(format!("To undo what it has changed: {}", hint(client, "rollback", &ended))).when(ended.number > 1).print();
@@ -122,6 +127,7 @@ async fn outage(client: &ApiClient, release: &Release) -> Option<String> {
 }
 
 struct Follower<'a> {
+    unchanged: &'a [JobId],
     client: &'a ApiClient,
     detail: Detail,
     progress: Progress,
@@ -135,7 +141,7 @@ struct Follower<'a> {
 impl<'a> Follower<'a> {
     fn new(client: &'a ApiClient, detail: Detail) -> Self {
         let (events, reported, backups) = Default::default();
-        Self { client, detail, progress: Progress::new(), output: LiveOutput::new(client), events, reported, backups }
+        Self { unchanged: &[], client, detail, progress: Progress::new(), output: LiveOutput::new(client), events, reported, backups }
     }
 
     /// Returns the release once it has ended, or lacks capacity.
@@ -162,12 +168,27 @@ impl<'a> Follower<'a> {
             ReleaseStatus::Successful => {
                 self.progress.done(&format!("release {number} is successful"));
                 release.urls.iter().for_each(|url| self.progress.println(url));
+                self.note_missing_certificates(&release).await;
             }
             ReleaseStatus::Failed => self.progress.failed(&format!("release {number} failed: {reason}")),
             ReleaseStatus::Cancelled => self.progress.failed(&format!("release {number} was cancelled")),
             ReleaseStatus::Superseded => self.progress.failed(&format!("release {number} was superseded: {reason}")),
         }
         Ok(release)
+    }
+
+    async fn note_missing_certificates(&mut self, release: &Release) {
+        if release.urls.is_empty() {
+            return;
+        }
+        let hosts = match self.client.call(endpoint::Hostnames, &[], &()).await {
+            Ok(hosts) => hosts.value,
+            Err(error) => return output::warning(&format!("cannot tell whether the sites have certificates: {error}")),
+        };
+        let waiting = hosts.iter().filter(|host| host.certificate.is_none() && release.job(host.job_id.as_str()).is_some());
+        for name in waiting.map(|host| &host.hostname).collect::<BTreeSet<_>>() {
+            output::note(&format!("{name} has no certificate yet. It gets one once the name leads to an ingress node; see floe problems"));
+        }
     }
 
     async fn report(&mut self, release: &Release) {
@@ -188,6 +209,7 @@ impl<'a> Follower<'a> {
                 _ if !is_new => {}
                 (StepStatus::Complete, ReleaseAction::Migrate) => self.progress.done(&format!("{}: migrated", job.id)),
                 (StepStatus::Complete, ReleaseAction::Stop) => self.progress.done(&format!("{}: stopped", job.id)),
+                (StepStatus::Complete, _) if self.unchanged.contains(&job.id) => {}
                 (StepStatus::Complete, _) => {
                     let remark = if job.description.is_empty() { String::new() } else { format!(" ({})", job.description) };
                     self.progress.done(&format!("{}: version {} is ready{remark}", job.id, job.version.unwrap_or(0)));
@@ -200,7 +222,8 @@ impl<'a> Follower<'a> {
         }
         let active = release.jobs.iter().filter(|job| job.status.is_active()).map(|job| job.id.as_str());
         let backup = release.backups.iter().any(|backup| backup.snapshot_id.is_empty()).then_some("the backup");
-        self.progress.waiting(format!("waiting for {}", active.chain(backup).collect::<Vec<_>>().join(", ")));
+        let awaited = active.chain(backup).collect::<Vec<_>>().join(", ");
+        self.progress.waiting(format!("waiting for {}", if awaited.is_empty() { "the release" } else { &awaited }));
     }
 
     /// Prints why a job is unplaced, a migration's output, and another job's events.

@@ -58,7 +58,7 @@ pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Res
             let query = Vec::from_iter(number.map(|number| ("number", number.to_string())));
             let release = client.call(endpoint::Release(name), &query, &()).await?.value;
             if *monitor {
-                Ok(View::default().exit(follow(client, release, Detail::Brief).await?))
+                Ok(View::default().exit(follow(client, release, Detail::Brief, &[]).await?))
             } else {
                 View::json_or(*json, &release, describe)
             }
@@ -73,7 +73,7 @@ pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Res
             let request = RepeatRequest { person: person(), ..RepeatRequest::default() };
             let started = client.call(endpoint::RetryRelease(name), &scope::consent(consent), &request).await?.value;
             started.warnings.iter().for_each(|warning| output::warning(warning));
-            Ok(View::default().exit(follow(client, started.release, Detail::Brief).await?))
+            Ok(View::default().exit(follow(client, started.release, Detail::Brief, &[]).await?))
         }
     }
 }
@@ -92,7 +92,7 @@ pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Re
     output::line("Data is not rolled back: no migration runs, and volumes and variables stay as they are.");
     ensure!(args.yes || confirm(&format!("Restore release {number}{}?", summary::of_commit(&planned.release)))?, "cancelled");
     let release = client.call(endpoint::RollBack(app), &consent, &RepeatRequest { number, dry_run: false, ..request }).await?.value.release;
-    if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief).await }
+    if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief, &[]).await }
 }
 
 /// What is printed in place of following a release.
