@@ -106,6 +106,7 @@ pub fn collect(view: &State, now: Timestamp, retention: Thresholds) -> Vec<Comma
     if !nodes.is_empty() {
         commands.push(Command::DeleteNodes { ids: nodes });
     }
+    commands.extend(crate::release_gc::collect(view));
     evidence.protect(commands)
 }
 

@@ -53,6 +53,7 @@ pub mod heartbeat;
 pub mod keyring;
 pub mod multiregion;
 pub mod periodic;
+mod release_gc;
 pub mod releases;
 pub mod rolling;
 pub mod rotation;

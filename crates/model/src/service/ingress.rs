@@ -17,7 +17,7 @@ pub const INGRESS_EXPIRING: &str = "unique.ingress.expiring";
 pub const INGRESS_WARNING: &str = "unique.ingress.warning";
 
 /// Path prefix of the variables that hold certificates, in the default namespace.
-const CERTIFICATE_PREFIX: &str = "floe/ingress/";
+pub const CERTIFICATE_PREFIX: &str = "floe/ingress/";
 /// Maximum length of a host name, so that its certificate variable's path fits.
 pub const MAX_HOSTNAME_BYTES: usize = crate::variable::MAX_PATH_BYTES - CERTIFICATE_PREFIX.len();
 

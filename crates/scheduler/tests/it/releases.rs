@@ -394,6 +394,29 @@ fn repeated_deploy_of_a_migration_does_not_wait_to_run_it_again() {
 }
 
 #[test]
+fn releases_of_purged_apps_are_bounded() {
+    let mut w = released(&["1"]);
+    for name in (0..25).map(|number| format!("p{number}")) {
+        w.advance_clock(1);
+        let request = Deploy { app: name.clone(), migrations: [].into(), ..request(vec![job(&name, JobType::Service, 1)]) };
+        w.run(releases::begin(&w.state, releases::deploy(&w.state, &request).unwrap()).unwrap().into());
+        for _ in 0..5 {
+            let release = w.state.latest_release(&"default".into(), &name).filter(|release| release.is_running());
+            if let Some(change) = release.and_then(|release| releases::advance(&w.state, release, w.now)) {
+                w.run(change.into());
+            }
+            if w.state.job(&key(&name)).is_some() {
+                w.run(Command::DeregisterJob { key: key(&name), purge: true, no_shutdown_delay: false });
+            }
+        }
+    }
+    for command in floe_control::garbage::collect(&w.state, w.now, Default::default()) {
+        w.run(command);
+    }
+    assert_eq!(["shop", "p4", "p5"].map(|name| w.state.app(&"default".into(), name).is_some()), [true, false, true]);
+}
+
+#[test]
 fn earlier_runs_of_a_migration_are_collected() {
     let mut w = released(&["1", "2", "3"]);
     for command in floe_control::garbage::collect(&w.state, w.now, floe_control::garbage::Thresholds::ZERO) {

@@ -2,12 +2,16 @@
 
 use crate::core::{Server, variables::read_items};
 use floe_model::{
-    Job, Variable,
+    Job, Variable, VariableKey,
+    ids::DEFAULT_NAMESPACE,
     problem::{Hostname, HostnameCertificate},
-    service::ingress::{certificate_key, claimed_hostnames},
+    service::ingress::{CERTIFICATE_PREFIX, certificate_host, certificate_key, claimed_hostnames},
 };
-use floe_state::{State, Table};
-use std::{collections::BTreeMap, time::Duration};
+use floe_state::{State, Table, variables::VariableChange};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// The items of a certificate's variable.
@@ -67,6 +71,23 @@ impl Cache {
         }
         list
     }
+}
+
+/// Deletes the expired certificates that ingress obtained for names that no job has any more. A valid one saves an order if its name returns.
+pub(crate) async fn abandoned_certificates(server: &Server) -> Vec<VariableChange> {
+    let state = server.view();
+    let claimed: BTreeSet<_> = state.jobs().flat_map(|job| claimed_hostnames(job)).map(|(host, _)| host).collect();
+    let prefix = VariableKey { namespace: DEFAULT_NAMESPACE.into(), path: CERTIFICATE_PREFIX.to_owned() };
+    let rows: Vec<_> = state.variables_with_prefix(prefix).cloned().collect();
+    let mut changes = Vec::new();
+    for row in rows {
+        let Some(host) = certificate_host(&row.key.path).filter(|host| !claimed.contains(host.as_str())) else { continue };
+        // One that cannot be read may be an operator's.
+        if inspect(server, &host, &row).await.is_ok_and(|certificate| certificate.automatic && certificate.not_after < server.now()) {
+            changes.push(VariableChange::Delete { key: row.key.clone(), check_index: Some(row.modify_index) });
+        }
+    }
+    changes
 }
 
 async fn inspect(server: &Server, host: &str, row: &Variable) -> Result<HostnameCertificate, String> {
