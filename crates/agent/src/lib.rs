@@ -9,6 +9,8 @@ mod config;
 mod credentials;
 mod data_version;
 mod departure;
+mod disk_reserve;
+mod disk_watch;
 mod host_health;
 mod identity;
 mod inhibitor;
@@ -110,7 +112,7 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
     let (reloads, receiver) = Reloads::channel();
     let lifecycle = Lifecycle::new(Supervisor::from_environment(), reloads);
     let runtime = async_runtime::start().context("start the async runtime")?;
-    runtime.block_on(async {
+    let result = runtime.block_on(async {
         let mut interrupts = if args.config.is_empty() { Interrupts::listen()? } else { Interrupts::listen_without_sighup()? };
         let mut requests = ReloadRequests::listen(args, receiver)?;
         tokio::spawn(Work::Essential("watchdog").supervise(lifecycle.supervisor.clone().keep_alive()));
@@ -132,7 +134,11 @@ fn run_agent(args: &AgentArgs) -> anyhow::Result<ExitCode> {
             Shutdown::Failed(reason) => anyhow::bail!("the agent had to stop: {reason}"),
             Shutdown::KeepTasks | Shutdown::StopTasks => Ok(ExitCode::SUCCESS),
         }
-    })
+    });
+    match (result, &config.data_dir) {
+        (Err(error), Some(data_dir)) => Err(runtime.block_on(disk_watch::explain(data_dir, error))),
+        (result, _) => result,
+    }
 }
 
 /// Starts the agent. Returns `None` if it is interrupted before it has joined a cluster.

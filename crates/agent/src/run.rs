@@ -116,6 +116,11 @@ impl Agent {
         }
         let bridge = config.client.then(|| BridgeLock::acquire(&config.network.bridge)).transpose()?;
         let (path, temp_dir) = prepare_data_dir(config)?;
+        if config.server
+            && let Err(error) = crate::disk_reserve::Reserve::new(&path).prepare_start()
+        {
+            tracing::warn!(error = format!("{error:#}"), "failed to use the reserve of disk space");
+        }
         let data_dir = DataDir::open(&path)?;
         let ports = Listeners::open(SocketAddr::new(config.http_bind, config.http_port), config.api.as_ref()).await?;
         let rpc_listener = listen(SocketAddr::new(config.bind, config.rpc_port), "RPC").await?;
@@ -238,6 +243,8 @@ impl Agent {
         if !config.is_dev {
             let monitor = crate::host_health::monitor(self.server.clone(), self.client.clone());
             tokio::spawn(Work::Reported("host health").supervise(self.stop.clone().run_until_cancelled_owned(monitor)));
+            let disk = crate::disk_watch::monitor(self.data_dir.clone(), self.server.clone(), self.client.clone());
+            tokio::spawn(Work::Reported("disk watch").supervise(self.stop.clone().run_until_cancelled_owned(disk)));
         }
         let advertised = shared.rpc.parse::<SocketAddr>().ok().map(|advertised| advertised.ip());
         let acceptor = api::acceptor(config.api.as_ref(), self.server.as_ref(), advertised)?;

@@ -332,6 +332,10 @@ fn full_disk_is_reported_and_loses_no_acknowledged_write() {
         let filler = data.join("filler");
         // Fill the remaining space, down to the last page.
         let mut file = fs::File::create(&filler).unwrap();
+        let free = || nix::sys::statvfs::statvfs(&data).unwrap().blocks_free();
+        eventually("the reserve", || data.join("reserve").exists().then_some(()));
+        while free() > 256 && file.write_all(&[7; 4096]).is_ok() {}
+        eventually("the reserve is released", || (!data.join("reserve").exists()).then_some(()));
         while file.write_all(&[7; 4096]).is_ok() {}
         drop(file);
         let big = |n: usize| service(&format!("j{n}"), &"x".repeat(60_000)).copies(0);
@@ -352,6 +356,7 @@ fn full_disk_is_reported_and_loses_no_acknowledged_write() {
         let status = agent.wait();
         assert_eq!(status.code(), Some(1));
         assert!(agent.log().contains("o space left"), "{}", agent.log());
+        assert!(agent.log().contains("n1.data/filler"), "{}", agent.log());
         fs::remove_file(&filler).unwrap();
         agent.start();
         let found = job_ids(&agent);

@@ -1,6 +1,7 @@
 //! Writes to a full disk: the task reports the error, partial files are never used, and work resumes once space is free.
 
 pub(crate) mod clock;
+mod server;
 
 use crate::{
     agent::Agent,

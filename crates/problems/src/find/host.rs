@@ -22,6 +22,10 @@ pub const REBUILDING_ARRAYS: &str = "unique.host.raid.rebuilding";
 pub const FAILED_UNITS: &str = "unique.host.failed_units";
 /// The background work of a client-only agent that has panicked. A server reports its own with its controllers.
 pub const PANICKED_WORK: &str = "unique.floe.panicked_work";
+/// Present while a server's disk has no space for its reserve.
+pub const RESERVE_USED: &str = "unique.host.disk.reserve_used";
+/// A sentence on what fills the disk of the data directory, if that is nearly full.
+pub const LARGEST_PATHS: &str = "unique.host.disk.largest";
 /// Separates the items of these lists.
 pub const SEPARATOR: &str = "; ";
 const NIXOS_VERSION: &str = "os.nixos.version";

@@ -1,5 +1,6 @@
 //! Problems of single machines: heartbeats, disks, clocks, drivers and log forwarders.
 
+use super::host::{LARGEST_PATHS, RESERVE_USED};
 use crate::{
     ExpiredClient, Finding, Kind, Machine, Observations,
     finding::Object,
@@ -70,7 +71,15 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
         let node = state.node(&id.as_str().into());
         let object = node.map_or(Object { id, ..Object::named(ObjectType::Server, &machine.name) }, |node| node_object(node));
         let is_full = node.is_some_and(|node| !node.status_description.is_empty());
-        let low_disk = low_disk(state, object, machine).filter(|_| !is_full);
+        let facts = node.map_or(&machine.tags, |node| &node.attributes);
+        let low_disk = if is_full {
+            None
+        } else if facts.contains_key(RESERVE_USED) {
+            Some(reserve_used(object))
+        } else {
+            low_disk(state, object, machine)
+        };
+        let low_disk = low_disk.map(|finding| finding.causes(facts.get(LARGEST_PATHS)));
         found.extend([low_disk, clock(object, machine, reference), forwarders(object, machine)].into_iter().flatten());
     }
     found
@@ -123,8 +132,18 @@ fn full_disk(node: &Node) -> Option<Finding> {
     (!node.status_description.is_empty()).then(|| {
         Finding::new(node_object(node), Kind::DiskFull, Severity::Critical, &format!("The disk of {} is full or failing", node.name))
             .cause(&node.status_description)
+            .causes(node.attributes.get(LARGEST_PATHS))
             .next("Free or repair that disk. The node gets no new allocations until then, and recovers by itself.", status_command(node))
     })
+}
+
+fn reserve_used(object: Object<'_>) -> Finding {
+    Finding::new(object, Kind::DiskFull, Severity::Critical, &format!("The disk of {} is full", object.name))
+        .cause("The server runs on its reserve, and stops when that is used up.")
+        .next(
+            "Stop what fills the disk, and free or add space. This command deletes finished allocations and unused images.",
+            "floe system gc",
+        )
 }
 
 fn filling_disk(node: &Node) -> Option<Finding> {

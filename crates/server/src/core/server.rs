@@ -223,9 +223,10 @@ impl Server {
     }
 
     /// Replaces the member tags that describe the health of this server's host. Empty ones are left out.
-    pub fn set_host_health(&self, mut tags: StringMap) {
-        tags.retain(|_, value| !value.is_empty());
-        *self.observed().host_health.lock() = tags;
+    pub fn set_host_health(&self, tags: StringMap) {
+        let mut all = self.observed().host_health.lock();
+        all.extend(tags);
+        all.retain(|_, value| !value.is_empty());
     }
 
     /// Reports a panic in other work of this agent, like that of a controller that cannot be restarted.
