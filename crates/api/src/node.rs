@@ -32,6 +32,9 @@ use std::collections::BTreeMap;
 /// The attribute of nodes that take `uid`, `gid` and `exec` in a `tmpfs` entry.
 pub const TMPFS_OPTIONS_ATTRIBUTE: &str = "driver.docker.tmpfs_options";
 
+/// The attribute of nodes that had no emulator for other architectures when their agent started.
+pub const NATIVE_ONLY_ATTRIBUTE: &str = "driver.docker.native_only";
+
 /// A task's output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {

@@ -36,6 +36,7 @@ impl ContainerPolicy {
             (requirements::EXTENDED_CONFIG, true),
             (compose::COMPOSE_ATTRIBUTE, true),
             (floe_api::node::TMPFS_OPTIONS_ATTRIBUTE, true),
+            (floe_api::node::NATIVE_ONLY_ATTRIBUTE, !has_emulator()),
             (moved_ports::NODE_ATTRIBUTE, true),
             (requirements::UNCONFINED, self.unconfined),
             (requirements::NVIDIA_RUNTIME, self.nvidia_runtime),
@@ -47,4 +48,10 @@ impl ContainerPolicy {
             node.attributes.extend(list.as_ref().map(|list| (requirements::allow_caps(driver).0.to_owned(), list.join(","))));
         }
     }
+}
+
+/// Whether the kernel hands some ELF programs to an interpreter. Without the directory, it hands over none.
+fn has_emulator() -> bool {
+    let mut handlers = std::fs::read_dir("/proc/sys/fs/binfmt_misc").into_iter().flatten().flatten();
+    handlers.any(|handler| std::fs::read_to_string(handler.path()).is_ok_and(|text| text.contains("magic 7f454c46")))
 }

@@ -80,6 +80,8 @@ pub struct Facts {
     pub has_tmpfs_options: bool,
     /// The templates that every user may read in the running jobs, as the job and the [`template_name`].
     pub open_files: BTreeSet<(String, String)>,
+    /// The running jobs whose instances hand over their addresses.
+    pub stop_first: BTreeSet<String>,
 }
 
 /// A file's text, and its name for messages.

@@ -89,6 +89,12 @@ impl Service<'_> {
                 &order.path,
                 "it needs x-floe.hostnames and no fixed published port; without, an instance stops first and hands over its address",
             );
+        } else if self.project.input.facts.stop_first.contains(&self.outline.job) {
+            let job = &self.outline.job;
+            self.out.note(
+                &order.path,
+                format!("the running service keeps its address, so it stops first; to change that, stop the job {job} once"),
+            );
         } else {
             self.group.order = "start_first";
         }

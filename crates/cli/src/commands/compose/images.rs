@@ -124,7 +124,8 @@ impl Images<'_> {
         if needed.is_empty() {
             return Ok(Vec::new());
         }
-        let builder = Builder::find(self.pull).await?;
+        let mut builder = Builder::find(self.pull).await?;
+        builder.may_emulate = self.target.may_emulate();
         let mut built = BTreeMap::new();
         for build in needed.into_iter().rev() {
             let image = builder.build(build, &self.project.canonical, &self.target.architecture, &built).await;

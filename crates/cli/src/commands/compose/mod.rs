@@ -84,6 +84,7 @@ pub(super) async fn prepare(
     let running = Running::read(client, &app).await?;
     facts.volumes = running.volume_names(client, args.from.as_deref()).await?;
     facts.open_files = running.open_files();
+    facts.stop_first = running.stop_first();
     let draft = project.convert(Options::RELEASE, args.compose.node.as_deref(), &facts)?;
     report::refuse(&draft, Vec::new())?;
     let jobs = parse(&draft, project, stage)?;

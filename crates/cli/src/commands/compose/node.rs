@@ -126,6 +126,14 @@ impl Target {
         }
     }
 
+    /// If the token may not read nodes, a running project may depend on an emulator.
+    pub(super) fn may_emulate(&self) -> bool {
+        match &self.node {
+            Some(node) => !node.attributes.contains_key(floe_api::node::NATIVE_ONLY_ATTRIBUTE),
+            None => !self.previous.is_empty(),
+        }
+    }
+
     /// Until an upgrade is final, the node may go back to a release that would not start such a task.
     pub(super) async fn has_tmpfs_options(&self, client: &ApiClient) -> Result<bool, ApiError> {
         const SINCE: u32 = 16;

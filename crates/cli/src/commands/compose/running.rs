@@ -63,6 +63,13 @@ impl Running {
         all
     }
 
+    /// See [`floe_compose::Facts::stop_first`].
+    pub(super) fn stop_first(&self) -> BTreeSet<String> {
+        let order = |job: &Job| job.task_groups.first()?.update.as_ref()?.order;
+        let jobs = self.jobs.iter().filter(|job| !job.stop && order(job) == Some(floe_model::rollout::UpdateOrder::StopFirst));
+        jobs.map(|job| job.id.to_string()).collect()
+    }
+
     /// With those of the namespace `from`, which a stage restores under the same names.
     pub(super) async fn volume_names(&self, client: &ApiClient, from: Option<&str>) -> anyhow::Result<BTreeSet<String>> {
         let mut all = self.volumes.clone();

@@ -16,6 +16,8 @@ pub(crate) struct Builder {
     has_buildx: bool,
     /// Whether base images are looked up again.
     pull: bool,
+    /// Whether the node may run the programs of another architecture.
+    pub(crate) may_emulate: bool,
 }
 
 /// Runs an engine's command on another thread, and returns its errors if it fails.
@@ -37,10 +39,10 @@ impl Builder {
             let is_disabled = std::env::var("DOCKER_BUILDKIT").is_ok_and(|value| ["0", "false"].contains(&value.as_str()));
             // Podman's imitation of the docker command lacks this subcommand.
             let has_buildx = !is_disabled && run(Engine::Docker, &["buildx", "ls"]).await.is_ok();
-            return Ok(Self { engine: Engine::Docker, has_buildx, pull });
+            return Ok(Self { engine: Engine::Docker, has_buildx, pull, may_emulate: false });
         };
         match run(Engine::Podman, &["version"]).await {
-            Ok(()) => Ok(Self { engine: Engine::Podman, has_buildx: false, pull }),
+            Ok(()) => Ok(Self { engine: Engine::Podman, has_buildx: false, pull, may_emulate: false }),
             Err(of_podman) => anyhow::bail!(
                 "neither Docker nor Podman responds on this machine, so nothing was deployed\n  {of_docker:#}\n  {of_podman:#}"
             ),
@@ -91,8 +93,7 @@ impl Builder {
         if let Err(error) = untagged {
             output::warning(&format!("the tag {own_tag} was not removed: {error:#}"));
         }
-        // Nodes can emulate another architecture, and earlier releases did not ask.
-        if !compat::keeps(compat::Release::V0_4) {
+        if !self.may_emulate && !compat::keeps(compat::Release::V0_4) {
             image.check_programs().await?;
         }
         image.label = format!("{} in {program}", lasting_tag(build));
