@@ -75,6 +75,11 @@ impl Encoder {
         if let Some((_, frame)) = cache.frames.get(&address) {
             return Ok(frame.clone());
         }
+        // Only before the table would grow, so that the cost is spread over the insertions.
+        if cache.frames.len() == cache.frames.capacity() {
+            cache.frames.retain(|_, (job, _)| job.strong_count() > 0);
+            cache.bytes = cache.frames.values().map(|(_, frame)| frame.len()).sum();
+        }
         if cache.bytes > MAX_CACHED_BYTES {
             *cache = JobFrames::default();
         }
