@@ -59,7 +59,7 @@ def disk() -> Sample:
     # Files vanish while find runs.
     for line in sh(r"find data caddy backups tmp /run /var/lib /dev/shm -xdev -printf '%k %p\n' 2>/dev/null || true").splitlines():
         size, path = line.split(" ", 1)
-        group = re.findall(r"data/client/[^/]+|data/[^/]+|caddy/.*certificates|backups/snapshots|/?[^/]+", path)[0]
+        group = re.findall(r"data/client/[^/]+|data/[^/]+|caddy/storage|backups/snapshots|/?[^/]+", path)[0]
         sample[f"disk MiB: {group}"] += int(size) / 1024
         sample[f"files: {group}"] += 1
     return sample

@@ -9,6 +9,7 @@ MIN_DAYS = 240
 # The rise from the third to the last quarter that counts as noise: a share and an amount. A steady leak from zero rises by 40%.
 NOISE = {
     "rows": (0.03, 1.5),
+    "rows: releases": (0, 1.5),
     "files": (0.05, 2),
     "state KiB": (0.05, 1),
     "disk MiB": (0.05, 0.25),
@@ -18,16 +19,26 @@ NOISE = {
 OTHER_NOISE = (0.05, 2)
 # No measure may exceed these, even if it is level, and nor may their sum. They leave three quarters of 4 GB and 40 GB to the apps.
 BUDGETS = {"memory MiB": 1000, "disk MiB": 10_000}
-
-
-def bounds(days: int) -> dict[str, tuple[float, str]]:
-    """The measures that may rise, each with its limit and the reason."""
-    return {
-        "rows: data_operations": (520, "the last 512 finished operations stay"),
-        "rows: ended_problems": (2000, "MAX_ENDED_PROBLEMS"),
-        "disk MiB: data/server": (256, "the Raft log keeps three snapshot intervals of 32 MiB, and redb doubles its file"),
-        "disk MiB: data/client/history.redb": (280, "2,211 records of 64 KiB, and redb doubles its file"),
-    }
+# The measures that may rise, each with its limit and the reason.
+BOUNDS = {
+    "rows: data_operations": (520, "the last 512 finished operations stay"),
+    "rows: ended_problems": (2000, "MAX_ENDED_PROBLEMS"),
+    "disk MiB: data/server": (256, "the Raft log keeps three snapshot intervals of 32 MiB, and redb doubles its file"),
+    "disk MiB: data/client/history.redb": (280, "2,211 records of 64 KiB, and redb doubles its file"),
+    "files: data/restic": (1000, "restic's cache has up to 768 directories, and a file for each kept snapshot"),
+    "disk MiB: data/restic": (16, "the same"),
+    "state KiB: apps": (256, "an app remembers its last 1,024 mounts, and a rename adds one"),
+}
+# One app a month has only its jobs purged. Its namespace, secret and volume are the user's data, which floe must keep.
+KEPT_EACH_MONTH = {
+    "rows: apps": 1,
+    "rows: namespaces": 1,
+    "rows: variables": 1,
+    "rows: volume_claims": 1,
+    "files: data/named_volumes": 3,
+    "state KiB: nodes": 0.5,
+    "state KiB: variables": 0.5,
+}
 
 
 def report(series: dict[str, dict[int, float]], days: int) -> list[str]:
@@ -39,11 +50,12 @@ def report(series: dict[str, dict[int, float]], days: int) -> list[str]:
     print(f"{f'mean of the {length:g} days up to day':48}", *(f"{end:9.0f}" for end in ends), f"{'peak':>9}")
     for name, values in sorted(series.items()):
         means = [mean([value for day, value in values.items() if end - length < day <= end] or [0]) for end in ends]
-        share, amount = NOISE.get(name.split(":")[0], OTHER_NOISE)
+        share, amount = NOISE.get(name) or NOISE.get(name.split(":")[0], OTHER_NOISE)
         peak = max(values.values())
-        passes = means[3] <= means[2] * (1 + share) + amount
-        result = "level" if passes else "GROWS"
-        if bound := bounds(days).get(name):
+        kept = KEPT_EACH_MONTH.get(name, 0) * length / MONTH
+        passes = means[3] <= means[2] * (1 + share) + amount + kept
+        result = ("level but for the data of purged apps" if kept else "level") if passes else "GROWS"
+        if bound := BOUNDS.get(name):
             passes = peak <= bound[0]
             result = f"{'within' if passes else 'EXCEEDS'} {bound[0]:g}: {bound[1]}"
         if peak:
