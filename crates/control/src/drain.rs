@@ -10,10 +10,13 @@
 //!
 //! A service allocation that cannot be placed elsewhere stays until the deadline ([`floe_state::drain::may_await_replacement`]).
 
-use floe_model::{AllocClientStatus, AllocId, Allocation, JobKey, JobType, Nanos, Timestamp, canonical::default_migrate, group::TaskGroup};
+use floe_model::{
+    AllocClientStatus, AllocId, Allocation, JobKey, JobType, Nanos, Node, Timestamp, canonical::default_migrate, group::TaskGroup,
+    node::DrainStatus,
+};
 use floe_state::{
     Command, State,
-    drain::{DrainChange, has_migration_eval, is_past_deadline},
+    drain::{DrainChange, ELIGIBLE_AFTER_KEY, ELIGIBLE_AFTER_SINCE, has_migration_eval, is_past_deadline},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -49,7 +52,17 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
     if !drained.is_empty() {
         commands.push(DrainChange::Complete { nodes: drained });
     }
+    for node in view.nodes().filter(|node| is_abandoned(view, node, now)) {
+        commands.push(DrainChange::SetEligible { node: node.id.clone(), eligible: true });
+    }
     commands.into_iter().map(|change| Command::Drain(Box::new(change))).collect()
+}
+
+/// Whether the caller that drained the node has not made it eligible within the time that it stated.
+pub fn is_abandoned(view: &State, node: &Node, now: Timestamp) -> bool {
+    let Some(drain) = node.last_drain.as_ref().filter(|drain| drain.status == DrainStatus::Complete) else { return false };
+    let Some(Ok(limit)) = drain.meta.get(ELIGIBLE_AFTER_KEY).map(|text| Nanos::parse(text)) else { return false };
+    view.cluster_version() >= ELIGIBLE_AFTER_SINCE && drain.updated_at.plus(limit) <= now
 }
 
 fn job_type(alloc: &Allocation) -> JobType {

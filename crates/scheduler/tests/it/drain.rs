@@ -210,3 +210,18 @@ fn update_continues_during_a_drain() {
     assert_eq!(node_ids(&w, "web"), ["n2", "n2"]);
     assert!(w.live_allocs("web").iter().all(|a| a.job_version() == 1));
 }
+
+#[test]
+fn a_node_that_its_caller_left_drained_becomes_eligible_once() {
+    let mut w = World::with_nodes(1).upgraded();
+    let is_eligible_after = |w: &mut World, seconds| {
+        w.advance_clock(seconds);
+        run_until_idle(w, None);
+        w.state.node(&"n1".into()).unwrap().scheduling_eligibility == SchedulingEligibility::Eligible
+    };
+    let meta = StringMap::from([(floe_state::drain::ELIGIBLE_AFTER_KEY.to_owned(), Nanos::from_mins(5).to_string())]);
+    apply_drain(&mut w, DrainChange::Begin { node: "n1".into(), deadline: HOUR, ignore_system_jobs: false, meta });
+    assert_eq!([0, 290, 20].map(|seconds| is_eligible_after(&mut w, seconds)), [false, false, true]);
+    apply_drain(&mut w, DrainChange::SetEligible { node: "n1".into(), eligible: false });
+    assert!(!is_eligible_after(&mut w, 600));
+}

@@ -3,7 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::{Outcome, Refusal},
-    drain::{DrainChange, DrainRefusal, has_migration_eval},
+    drain::{DrainChange, DrainRefusal, ELIGIBLE_AFTER_KEY, ELIGIBLE_AFTER_SINCE, has_migration_eval},
 };
 use floe_model::{
     AllocId, EvalId, EvalTrigger, Job, JobKey, Nanos, Node, NodeId, StringMap, Timestamp,
@@ -35,6 +35,12 @@ impl Writer<'_> {
         let mut node = self.node_copy(id)?;
         if node.drain && eligible {
             return Err(DrainRefusal::Draining(id.clone()).into());
+        }
+        if self.state.cluster_version() >= ELIGIBLE_AFTER_SINCE
+            && let Some(drain) = &mut node.last_drain
+            && drain.meta.remove(ELIGIBLE_AFTER_KEY).is_some()
+        {
+            self.put_node(node.clone());
         }
         let wanted = if eligible { SchedulingEligibility::Eligible } else { SchedulingEligibility::Ineligible };
         if node.scheduling_eligibility == wanted {

@@ -25,7 +25,7 @@ pub(super) fn nodes(server: Server) -> impl Stream<Item = NodeScan> {
     futures::stream::unfold((server, Duration::ZERO), |(server, previous)| async move {
         sleep(TICK.max(previous * PAUSE_FACTOR)).await;
         let (view, now, started) = (server.view(), server.now(), Instant::now());
-        if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected) {
+        if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected || drain::is_abandoned(&view, node, now)) {
             return Some((NodeScan::default(), (server, Duration::ZERO)));
         }
         let scanned = view.clone();

@@ -86,7 +86,8 @@ impl StepRunner<'_> {
             if was_eligible {
                 Remote(host).run(&["drained", "yes"])?;
             }
-            self.drain(id)?;
+            let is_own = was_eligible || self.host(&host.name)?.1.facts.is_drained;
+            self.drain(id, (is_own && self.apply.args.unattended).then_some(self.apply.args.timeout))?;
         }
         if activation.restarts_agent && host.role.is_server() {
             self.retry(self.timeout(), || {

@@ -11,7 +11,7 @@ use floe_inventory::{
     Host,
     deploy::{Activation, Machine, Step},
 };
-use floe_model::{StringMap, phrase::Phrase};
+use floe_model::{Nanos, StringMap, phrase::Phrase};
 use std::time::{Duration, Instant};
 
 /// How long a machine may take to reboot. Bare-metal servers take minutes.
@@ -147,13 +147,13 @@ impl StepRunner<'_> {
         })
     }
 
-    pub(super) fn drain(&self, id: &str) -> anyhow::Result<()> {
+    /// With `eligible_after`, the leader ends the drain's effect if this process dies.
+    pub(super) fn drain(&self, id: &str, eligible_after: Option<Nanos>) -> anyhow::Result<()> {
+        let mut meta = StringMap::from([("message".to_owned(), "floe cluster apply".to_owned())]);
+        meta.extend(eligible_after.map(|time| (floe_state::drain::ELIGIBLE_AFTER_KEY.to_owned(), time.to_string())));
         let deadline = self.apply.args.drain_deadline;
-        let request = NodeDrainRequest {
-            drain_spec: Some(DrainSpec { deadline, ignore_system_jobs: false }),
-            meta: StringMap::from([("message".to_owned(), "floe cluster apply".to_owned())]),
-            ..NodeDrainRequest::default()
-        };
+        let request =
+            NodeDrainRequest { drain_spec: Some(DrainSpec { deadline, ignore_system_jobs: false }), meta, ..NodeDrainRequest::default() };
         self.retry(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
         self.retry(deadline.to_std() + self.timeout(), || {
             let view = self.apply.api.view()?;
@@ -186,7 +186,7 @@ impl StepRunner<'_> {
     fn remove(&self, id: &str, is_server: bool, drain: bool) -> anyhow::Result<()> {
         let api = &self.apply.api;
         if drain {
-            self.drain(id)?;
+            self.drain(id, None)?;
         }
         if is_server {
             self.transfer_leadership(id)?;
