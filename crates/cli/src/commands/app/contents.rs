@@ -12,7 +12,13 @@ use floe_api::{
     types::{VolumeLocation, VolumeOverview, VolumePurgeRequest, VolumeSelector},
 };
 use floe_model::{JobId, release::APP_VARIABLE_PREFIX, volume_operation::VolumeKind};
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+/// After this time, the deletion of a busy volume fails and names the operation.
+const OPERATION_WAIT: Duration = Duration::from_secs(600);
 
 pub(in crate::commands) struct Contents {
     /// `None` for a whole namespace.
@@ -120,6 +126,7 @@ impl Contents {
                 wait_until_stopped(client, alloc.job_id.as_str(), &mut progress).await?;
             }
         }
+        self.wait_for_operations(client, &mut progress).await?;
         // A job that was garbage-collected still has its claims.
         for claim in
             client.call(endpoint::VolumeClaims, &[], &()).await?.value.into_iter().filter(|claim| self.has_job(claim.job_id.as_str()))
@@ -131,6 +138,19 @@ impl Contents {
         }
         for path in &self.variables {
             client.delete_variable(path, None).await?;
+        }
+        Ok(())
+    }
+
+    /// A scheduled backup may be running. No other starts once the jobs are gone.
+    async fn wait_for_operations(&self, client: &ApiClient, progress: &mut Progress) -> Result<(), ApiError> {
+        let started = Instant::now();
+        while !self.volumes.is_empty() && started.elapsed() < OPERATION_WAIT {
+            let all = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
+            let is_own = |found: &VolumeOverview| self.volumes.iter().any(|own| own.volume == found.volume);
+            let Some(busy) = all.iter().find(|found| !found.operation_id.is_empty() && is_own(found)) else { break };
+            progress.waiting(format!("waiting for an operation on volume {:?}", busy.volume.name));
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
         Ok(())
     }
