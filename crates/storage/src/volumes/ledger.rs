@@ -103,8 +103,21 @@ impl Ledger {
         let records = Mutex::new(saved.records.iter().map(|record| (record.volume.key(), record.clone())).collect());
         node.send_modify(|node| _ = Arc::make_mut(node).attributes.insert(REPORTED_ATTRIBUTE.to_owned(), String::new()));
         let ledger = Self { data_dir: data_dir.to_owned(), volumes, node, records, saved: Mutex::new(saved), is_scan_due: Notify::new() };
+        ledger.remove_empty_namespaces();
         ledger.scan();
         ledger
+    }
+
+    /// Each removed stage leaves one. This runs before any task starts and creates a volume in it.
+    fn remove_empty_namespaces(&self) {
+        let root = NodePaths::new(&self.data_dir).named_volumes("default").with_file_name("");
+        for entry in std::fs::read_dir(root).into_iter().flatten().flatten() {
+            if let Err(error) = std::fs::remove_dir(entry.path())
+                && error.kind() != ErrorKind::DirectoryNotEmpty
+            {
+                tracing::debug!(path = %entry.path().display(), %error, "keeping a directory of named volumes");
+            }
+        }
     }
 
     /// Marks new volumes, and keeps the node's report current. Never returns.
