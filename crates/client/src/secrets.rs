@@ -51,7 +51,7 @@ fn marker_path(dir: &Path) -> PathBuf {
 pub(crate) fn unmount(paths: &NodePaths, alloc: &AllocId) {
     let root = paths.alloc(alloc).root;
     // An allocation without directories has no secrets.
-    for entry in fs::read_dir(&root).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(&root).into_iter().flatten().flatten().filter(|entry| !entry.path().is_file()) {
         for dir in ["secrets", CREDENTIALS_DIR].map(|name| entry.path().join(name)) {
             // Skip the shared `alloc` directory: tasks can write to it, so a path in it may be a symlink to anywhere.
             if entry.file_name() != "alloc"
