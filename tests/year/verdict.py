@@ -27,6 +27,7 @@ BOUNDS = {
     "disk MiB: data/client/history.redb": (280, "2,211 records of 64 KiB, and redb doubles its file"),
     "files: data/restic": (1000, "restic's cache has up to 768 directories, and a file for each kept snapshot"),
     "disk MiB: data/restic": (16, "the same"),
+    "descriptors: caddy": (300, "an idle connection for each order since the boot, which Pebble does not close"),
     "state KiB: apps": (256, "an app remembers its last 1,024 mounts, and a rename adds one"),
 }
 # One app a month has only its jobs purged. Its namespace, secret and volume are the user's data, which floe must keep.
@@ -50,7 +51,7 @@ def report(series: dict[str, dict[int, float]], days: int) -> list[str]:
     print(f"{f'mean of the {length:g} days up to day':48}", *(f"{end:9.0f}" for end in ends), f"{'peak':>9}")
     for name, values in sorted(series.items()):
         means = [mean([value for day, value in values.items() if end - length < day <= end] or [0]) for end in ends]
-        share, amount = NOISE.get(name) or NOISE.get(name.split(":")[0], OTHER_NOISE)
+        share, amount = NOISE.get(name if name in NOISE else name.split(":")[0], OTHER_NOISE)
         peak = max(values.values())
         kept = KEPT_EACH_MONTH.get(name, 0) * length / MONTH
         passes = means[3] <= means[2] * (1 + share) + amount + kept
