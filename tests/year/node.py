@@ -55,6 +55,8 @@ def start() -> None:
         clock.set_go_program(name, clock.today())
     os.environ.update(PEBBLE_VA_NOSLEEP="1", PEBBLE_VA_ALWAYS_VALID="1", PEBBLE_WFE_NONCEREJECT="0")
     os.environ.update(XDG_CONFIG_HOME=os.path.abspath("caddy"), XDG_DATA_HOME=os.path.abspath("caddy"))
+    # Pebble starts without accounts, and an order with a lost one is repeated only after a minute.
+    sh("rm -rf caddy/storage/*/acme")
     spawn("pebble -config pebble.json")
     eventually(lambda: sh("curl -fsS --cacert acme.pem https://127.0.0.1:15000/roots/0 >>roots.pem"))
     spawn("caddy run --resume --config start.json", "caddy")
