@@ -128,3 +128,14 @@ fn a_named_apps_group_at_zero_is_notified() {
     assert_eq!(cluster.titles(800), NONE);
     assert_eq!(cluster.titles(200), ["Warning: Group g of job web was scaled to 0"]);
 }
+
+#[test]
+fn tolerances_and_changed_keys_need_cluster_version_16() {
+    let mut job = Box::new(shop(1));
+    job.task_groups[0].services[0].ingress.get_or_insert_default().tolerated_latency = Some(Nanos::ZERO);
+    let request = floe_state::command::RegisterJob { job, submission: None, enforce_index: None, eval_priority: None };
+    assert_eq!(Command::RegisterJob(request).since(), 16);
+    let key = floe_model::VariableKey { namespace: "default".into(), path: "a".into() };
+    let change = Box::new(floe_state::variables::VariableChange::Delete { key, check_index: None });
+    assert_eq!(Command::ChangeSecret { change, readers: Vec::new(), keys: vec!["A".to_owned()] }.since(), 16);
+}
