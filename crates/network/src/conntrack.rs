@@ -103,7 +103,7 @@ pub(crate) fn dump_connections() -> Request {
 /// Builds a request that deletes an entry.
 pub(crate) fn delete_connection(connection: &Connection) -> Request {
     let attributes = connection.identity.iter().map(|(kind, value)| {
-        let nested = if *kind == TUPLE_ORIGINAL { NLA_F_NESTED } else { 0 };
+        let nested = if *kind == TUPLE_REPLY { NLA_F_NESTED } else { 0 };
         DefaultNla::new(kind | nested, value.clone())
     });
     let operation = format!("delete a conntrack entry for {}", connection.destination);
@@ -115,7 +115,9 @@ pub(crate) fn parse_connection(payload: &[u8]) -> Option<Connection> {
     let attribute = |attribute_kind| netfilter_attributes(payload).find(|(k, _)| *k == attribute_kind).map(|(_, v)| v);
     let original = tuple(attribute(TUPLE_ORIGINAL)?)?;
     let reply = tuple(attribute(TUPLE_REPLY)?)?;
-    let identity = [TUPLE_ORIGINAL, ID, ZONE].into_iter().filter_map(|kind| Some((kind, attribute(kind)?.to_vec()))).collect();
+    // Before the deletion, a client may reuse its port for another backend. That entry has the same original tuple, and can have the
+    // same ID, which is a hash of that tuple and the entry's address in memory.
+    let identity = [TUPLE_REPLY, ID, ZONE].into_iter().filter_map(|kind| Some((kind, attribute(kind)?.to_vec()))).collect();
     Some(Connection {
         source: original.source,
         destination: original.destination,
@@ -219,9 +221,9 @@ mod tests {
         let delete = delete_connection(&parsed);
         let frame = frames(delete.bytes()).next().unwrap();
         assert_eq!(frame.kind, 0x102);
-        let original = netfilter_attributes(frame.payload).next().unwrap();
-        assert_eq!(original.0, TUPLE_ORIGINAL);
-        assert_eq!(tuple(original.1).unwrap().destination_port, 53);
+        let reply = netfilter_attributes(frame.payload).next().unwrap();
+        assert_eq!(reply.0, TUPLE_REPLY);
+        assert_eq!(tuple(reply.1).unwrap().source, ALLOCATION, "it must not match a later connection to another backend");
         assert_eq!(netfilter_attributes(frame.payload).nth(1).unwrap(), (ID, &[1, 2, 3, 4][..]));
     }
 
