@@ -56,6 +56,7 @@ let
     "rollback"
     "tailnet"
     "total-loss"
+    "unattended"
     "upgrade"
   ];
 in
@@ -88,6 +89,7 @@ builtins.listToAttrs (
       "switch-keeps-tasks"
       "tailnet"
       "total-loss"
+      "unattended"
       "upgrade"
       "wireguard"
     ]

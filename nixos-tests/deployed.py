@@ -78,6 +78,20 @@ for name; do
 done
 udevadm settle
 """
+# As a proxy does, it requests every instance that the catalog lists. A round without one fails, too.
+LOAD = """#!/bin/sh
+while :; do
+  for server in 2 3 4; do
+    listed=$(curl -ksf -m 1 -H "X-Nomad-Token: $1" https://192.168.1.$server:4646/v1/service/web?stale) && break
+  done
+  addresses=$(echo "$listed" | tr '}' '\\n' | grep '"passing"' | grep -o '"Address":"[0-9.]*"' | cut -d'"' -f4)
+  [ -n "$addresses" ] || echo "no instance: $listed"
+  for address in $addresses; do
+    echo "$address $(curl -sS -m 10 http://$address:8080/ 2>&1)"
+  done
+  sleep 0.3
+done >>/root/requests
+"""
 
 
 def set_up(template=None):
@@ -104,7 +118,9 @@ def declare(generation):
 
 
 def apply_command(flags):
-    return f"env PATH=/root/bin:$PATH floe cluster apply -min-healthy-time 2s {flags} {FLAKE}"
+    if "-min-healthy-time" not in flags:
+        flags += " -min-healthy-time 2s"
+    return f"env PATH=/root/bin:$PATH floe cluster apply {flags} {FLAKE}"
 
 
 def apply(flags="-yes", status=0):
@@ -148,6 +164,20 @@ def power_on(host):
     """A VM ends when it reboots."""
     host.wait_for_shutdown()
     host.start()
+
+
+def start_load(server) -> None:
+    """Requests the job `web` from admin. The servers' API must be reachable from there."""
+    token = json.loads(server.succeed("floe acl token create -type management -json"))["SecretID"]
+    write(admin, "/root/bin/load", LOAD, "0755")
+    admin.succeed(f"systemd-run --unit load --setenv PATH=$PATH /root/bin/load {token}")
+
+
+def requests():
+    """The number of requests so far. None may have failed."""
+    results = admin.succeed("cat /root/requests").splitlines()
+    t.assertEqual([result for result in results if not result.endswith(" hello")], [])
+    return len(results)
 
 
 def generation_of(host, link="/run/current-system"):

@@ -1,18 +1,4 @@
 NAMES = ["one", "three", "two"]
-# As a proxy does, it requests every instance that the catalog lists. A round without one fails, too.
-LOAD = """#!/bin/sh
-while :; do
-  for server in 2 3 4; do
-    listed=$(curl -ksf -m 1 -H "X-Nomad-Token: $1" https://192.168.1.$server:4646/v1/service/web?stale) && break
-  done
-  addresses=$(echo "$listed" | tr '}' '\\n' | grep '"passing"' | grep -o '"Address":"[0-9.]*"' | cut -d'"' -f4)
-  [ -n "$addresses" ] || echo "no instance: $listed"
-  for address in $addresses; do
-    echo "$address $(curl -sS -m 10 http://$address:8080/ 2>&1)"
-  done
-  sleep 0.3
-done >>/root/requests
-"""
 # In the first health report that passes through it, one follower is unhealthy, as after a late heartbeat.
 LAGGING_SSH = r"""#!/bin/sh
 PATH=${PATH#/root/bin:}
@@ -29,13 +15,6 @@ def priority():
     return ask(one, "/v1/job/marker")["Priority"]
 
 
-def requests():
-    """The number of requests so far. None may have failed."""
-    results = admin.succeed("cat /root/requests").splitlines()
-    t.assertEqual([result for result in results if not result.endswith(" hello")], [])
-    return len(results)
-
-
 set_up()
 
 with subtest("with their secrets, a plain switch of each host is enough"):
@@ -45,9 +24,7 @@ with subtest("with their secrets, a plain switch of each host is enough"):
         rebuild(host, "first")
     wait_for("they form a cluster", lambda: voters(one) == NAMES and ready(one) == NAMES)
     wait_for("the jobs run", lambda: [instance["Status"] for instance in ask(one, "/v1/service/web")] == ["passing"] * 2 and priority() == 10)
-    token = json.loads(one.succeed("floe acl token create -type management -json"))["SecretID"]
-    write(admin, "/root/bin/load", LOAD, "0755")
-    admin.succeed(f"systemd-run --unit load --setenv PATH=$PATH /root/bin/load {token}")
+    start_load(one)
 
 with subtest("an upgrade restarts the agents, the leader last, and no task"):
     serving = [host for host in HOSTS if host.name in running(one, "web")]
