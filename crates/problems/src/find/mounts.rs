@@ -1,14 +1,49 @@
-//! Tasks whose backed-up volume is not where their image keeps its data.
+//! Tasks whose backed-up volume is not where their image keeps its data, and sites whose instances see different files.
 
 use crate::{Finding, Kind, finding::Object, text::job_command};
-use floe_model::{Job, app::APPS_SINCE, phrase::Phrase, problem::Severity};
+use floe_model::{
+    Job,
+    app::APPS_SINCE,
+    data_volume::{DataVolume, Mobility},
+    phrase::Phrase,
+    problem::Severity,
+    service::requirements::group_services,
+};
 use floe_state::State;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(state: &State) -> Vec<Finding> {
     // A new problem would change the exit code of an older cluster's health scripts.
     let is_checked = |job: &Job| !state.predates(APPS_SINCE) || state.named_app(&job.namespace).is_some();
     let backed_up = state.jobs_that_write_volumes().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some()));
-    backed_up.filter(|job| is_checked(job)).filter_map(|job| check_job(state, job)).collect()
+    let bypassed = backed_up.filter(|job| is_checked(job)).filter_map(|job| check_job(state, job));
+    bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect()
+}
+
+/// A site of a named app that writes one named volume on several nodes.
+fn split(state: &State, job: &Job) -> Option<Finding> {
+    state.named_app(&job.namespace)?;
+    let mut copies: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    for alloc in state.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal()) {
+        let Some(group) = job.group(&alloc.task_group) else { continue };
+        if group_services(group).all(|service| service.hostnames.is_empty()) {
+            continue;
+        }
+        for volume in DataVolume::all(job, group, &alloc.name) {
+            if volume.is_named && !volume.name.contains("${") && volume.mobility(group) == Mobility::Pinned {
+                copies.entry(volume.name).or_default().insert(&alloc.node_name);
+            }
+        }
+    }
+    let (name, nodes) = copies.into_iter().find(|(_, nodes)| nodes.len() > 1)?;
+    let summary = format!("The instances of job {:?} have separate copies of volume {name:?}", job.id);
+    let next = "Merge the copies, and set access_mode = \"single-node-multi-writer\" in the mount's volume_options. For a cache, set \
+                disconnect.lost_after = \"0s\".";
+    let finding = Finding::new(Object::job(job), Kind::VolumeSplit, Severity::Warning, &summary).cause(format!(
+        "They are on the nodes {}, so a file that one instance stores is missing on another.",
+        Vec::from_iter(nodes).join(", ")
+    ));
+    Some(finding.next(next, job_command("job status", job)))
 }
 
 fn check_job(state: &State, job: &Job) -> Option<Finding> {

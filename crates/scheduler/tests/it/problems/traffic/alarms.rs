@@ -139,3 +139,26 @@ fn tolerances_and_changed_keys_need_cluster_version_16() {
     let change = Box::new(floe_state::variables::VariableChange::Delete { key, check_index: None });
     assert_eq!(Command::ChangeSecret { change, readers: Vec::new(), keys: vec!["A".to_owned()] }.since(), 16);
 }
+
+#[test]
+fn a_named_apps_uploads_on_two_nodes_are_a_problem() {
+    use floe_state::apps::{App, AppChange};
+    for (nodes, expected) in [(1, &[][..]), (2, &["volume-split"])] {
+        let mut cluster = Cluster::new(0);
+        for number in 1..=nodes {
+            let mut node = crate::volumes::operations::data_node(number);
+            node.attributes.insert(SERVICE_HEALTH.to_owned(), "1".to_owned());
+            cluster.world.add_node(node);
+        }
+        cluster.world.run(Command::App(Box::new(AppChange::Create(App { namespace: "default".into(), ..App::default() }))));
+        let mut site = public_shop();
+        site.task_groups[0].count = Some(2);
+        let task = &mut site.task_groups[0].tasks[0];
+        task.driver = "docker".to_owned();
+        task.config.insert("mount".to_owned(), [("source", "uploads"), ("target", "/u")].into_iter().collect());
+        cluster.submit(&site);
+        cluster.report_all("web", None);
+        cluster.pass(5);
+        assert_eq!(cluster.kinds(), expected);
+    }
+}
