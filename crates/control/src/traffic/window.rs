@@ -43,6 +43,9 @@ impl Trend {
     /// Whether more than `percent` of the requests keep failing. A span with an outage does not count, or its end would look like this.
     pub fn errors(&self, percent: i64) -> SiteHealth {
         let limit = percent as f64 / 100.0;
+        if self.errors.len() == SPANS && self.errors.iter().all(|(span, _)| span.error_rate() <= limit) {
+            return SiteHealth::Working;
+        }
         judge(
             &self.errors,
             |span| span.error_rate() > limit && span.error_rate() < FAILING.1 && span.failed() >= MIN_SPAN_FAILURES,
@@ -185,6 +188,16 @@ mod tests {
     fn an_outage_shows_on_busy_and_on_quiet_sites() {
         assert_eq!(changes(&[(100, 1, [50, 0, 0]), (100, 1, [0, 0, 50]), (100, 1, [50, 0, 0])]), "working 0, failing 110, working 218");
         assert_eq!(changes(&[(30, 60, [1, 0, 0]), (10, 60, [0, 0, 1]), (5, 60, [1, 0, 0])]), "working 240, failing 2340, working 2640");
+    }
+
+    #[test]
+    fn a_tolerance_just_above_the_errors_ends_their_problem() {
+        let mut window = Window::default();
+        for second in 0..200 {
+            window.add(Nanos::from_secs(second), &RequestCounts { successful: 86, server_errors: 14, ..Default::default() });
+        }
+        let trend = window.trend(Nanos::from_secs(200));
+        assert!(matches!([13, 15].map(|percent| trend.errors(percent)), [SiteHealth::Failing(..), SiteHealth::Working]));
     }
 
     #[test]
