@@ -28,14 +28,18 @@ BOUNDS = {
     "files: data/restic": (1000, "restic's cache has up to 768 directories, and a file for each kept snapshot"),
     "disk MiB: data/restic": (16, "the same"),
     "descriptors: caddy": (300, "an idle connection for each order since the boot, which Pebble does not close"),
+    "rows: volume_claims": (16_384, "MAX_RETAINED_CLAIMS; a rename adds one"),
+    "state KiB: volume_claims": (5000, "the same"),
+    "files: data/snapshot.saving": (500, "hard links to the uploads, only while a snapshot is saved"),
+    "disk MiB: data/snapshot.saving": (40, "the same"),
     "state KiB: apps": (256, "an app remembers its last 1,024 mounts, and a rename adds one"),
 }
-# One app a month has only its jobs purged. Its namespace, secret and volume are the user's data, which floe must keep.
+# One app a month has only its jobs purged. Its namespace, secret and volume are the user's data, which floe keeps with its last release.
 KEPT_EACH_MONTH = {
     "rows: apps": 1,
     "rows: namespaces": 1,
     "rows: variables": 1,
-    "rows: volume_claims": 1,
+    "rows: releases": 1,
     "files: data/named_volumes": 3,
     "state KiB: nodes": 0.5,
     "state KiB: variables": 0.5,
