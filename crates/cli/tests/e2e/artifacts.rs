@@ -120,7 +120,8 @@ fn failed_downloads_are_reported_and_leave_no_files() {
         let (gate, serving) = (Arc::new(Gate::default()), server.clone());
         let rule_gate = gate.clone();
         server.rule(move |r, _| r.path.ends_with("/slow").then(|| Response { gate: Some(rule_gate.clone()), ..serving.content(r) }));
-        let limits = json!({ "http_max_size": "100KB", "http_read_timeout": "2s", "decompression_size_limit": "1MB" });
+        // The other downloads start at the same time, and must finish within this limit.
+        let limits = json!({ "http_max_size": "100KB", "http_read_timeout": "15s", "decompression_size_limit": "1MB" });
         let agent = world.agent("n1").set(|c| c["client"]["artifact"] = limits).start();
         let plain = |id: &str, path: &str| artifact(batch(id, "true"), json!({ "GetterSource": url(&server, path) }));
         let out = json!({ "GetterSource": url(&server, "fits"), "RelativeDest": "/local/${NOMAD_META_place}" });
@@ -131,7 +132,7 @@ fn failed_downloads_are_reported_and_leave_no_files() {
             (plain("out", "out.tar"), "the link out points to \"/\""),
             (plain("large", "large"), "more than 100000 bytes"),
             (plain("bomb", "bomb.tar.gz"), "more than 1000000 bytes, which is the node's client.artifact.decompression_size_limit"),
-            (plain("slow", "slow"), "longer than 2 s"),
+            (plain("slow", "slow"), "longer than 15 s"),
             (
                 artifact(batch("elsewhere", "true"), out).task(|t| t["Meta"] = json!({ "place": "../../../x" })),
                 "not below the task's directory",
