@@ -39,6 +39,7 @@ wire! {
     }
 
     /// The result of an unattended update.
+    #[non_exhaustive]
     pub struct UpdateReport {
         "Failed" has_failed: bool,
         "Text" text: String,
@@ -49,6 +50,13 @@ wire! {
         "Receiver" receiver: String,
         /// Empty if the receiver confirmed the message, and nothing is known to keep the leader's messages from it.
         "Error" error: String,
+    }
+}
+
+impl UpdateReport {
+    /// A report of an update that has succeeded, until `has_failed` is set.
+    pub fn new(text: String) -> Self {
+        Self { has_failed: false, text }
     }
 }
 

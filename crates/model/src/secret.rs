@@ -12,11 +12,19 @@ pub const UNUSABLE: &str = "cannot use secret";
 
 wire! {
     /// A `var set` that rolled a job.
+    #[non_exhaustive]
     pub struct SecretChange {
         "Path" path: String,
         /// The changed keys that the job names.
         "Keys" keys: Vec<String>,
         "Time" time: crate::Timestamp,
+    }
+}
+
+impl SecretChange {
+    /// A change of these keys in the variable at `path`.
+    pub fn new(path: String, keys: Vec<String>, time: crate::Timestamp) -> Self {
+        Self { path, keys, time }
     }
 }
 

@@ -59,7 +59,7 @@ impl Writer<'_> {
                 && !keys.is_empty()
             {
                 let keys = keys.iter().filter(|key| old.names_secret_key(key)).cloned().collect();
-                job.secret_change = Some(Box::new(SecretChange { path: key.path.clone(), keys, time: self.now }));
+                job.secret_change = Some(Box::new(SecretChange::new(key.path.clone(), keys, self.now)));
             }
             // The same code has had its migrations.
             if self.state.migrations_of(&old).next().is_some() && old.stable {

@@ -37,7 +37,8 @@ pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Resu
         ClusterCommand::Add(args) => add::command(args),
         ClusterCommand::Apply(args) => apply::command(args, global.region.as_deref()),
         ClusterCommand::Notify { path, failed, message } => {
-            let report = floe_api::problems::UpdateReport { has_failed: *failed, text: message.clone() };
+            let mut report = floe_api::problems::UpdateReport::new(message.clone());
+            report.has_failed = *failed;
             notify::send(&project::Project::open(path, global.region.as_deref())?, &[], &report).map(|()| ExitCode::SUCCESS)
         }
         ClusterCommand::Secrets(args) => secrets::command(args, global.region.as_deref()),

@@ -11,7 +11,8 @@ const MAX_TEXT_CHARS: usize = 8_000;
 /// Tries the servers of all regions until one has reached a receiver.
 pub(super) fn send(projects: &[Project], skipped: &[String], report: &UpdateReport) -> anyhow::Result<()> {
     let servers = projects.iter().flat_map(|project| project.declared.servers()).filter(|host| !skipped.contains(&host.name));
-    let report = UpdateReport { text: report.text.chars().take(MAX_TEXT_CHARS).collect(), ..*report };
+    let mut report = report.clone();
+    report.text = report.text.chars().take(MAX_TEXT_CHARS).collect();
     let results = RemoteApi::new(servers.collect()).report_update(&report).context("no notification was sent")?;
     for failed in results.iter().filter(|result| !result.error.is_empty()) {
         output::warning(&format!("receiver {} was not notified: {}", failed.receiver, failed.error));

@@ -80,7 +80,9 @@ pub(super) fn outcome(done: &[Step], error: Option<&anyhow::Error>) -> UpdateRep
     if lines.is_empty() {
         lines.push("The hosts were already up to date.".to_owned());
     }
-    UpdateReport { has_failed: error.is_some(), text: lines.join("\n") }
+    let mut report = UpdateReport::new(lines.join("\n"));
+    report.has_failed = error.is_some();
+    report
 }
 
 #[cfg(test)]
