@@ -37,7 +37,8 @@ BOUNDS = {
 # One app a month has only its jobs purged. Its namespace, secret and volume are the user's data, which floe keeps with its last release.
 KEPT_EACH_MONTH = {
     "rows: apps": 1,
-    "rows: namespaces": 1,
+    # Also that of the removed app: floe deletes no namespace that `namespace apply` has made.
+    "rows: namespaces": 2,
     "rows: variables": 1,
     "rows: releases": 1,
     "files: data/named_volumes": 3,
