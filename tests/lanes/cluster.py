@@ -219,6 +219,8 @@ with subtest("a full disk stops a server, which says so, and goes on when there 
     three.systemctl("start floe.service")
     wait_for("three is back", lambda: "again" in jobs(three))
     two.execute("cat /dev/zero >/var/lib/floe/fill 2>/dev/null; sync")
+    wait_for("two has released its reserve", lambda: "released a part of the reserve" in journal(two))
+    two.execute("sync; cat /dev/zero >>/var/lib/floe/fill 2>/dev/null; sync")
     # A log's file grows in steps: it takes more than one entry to find the disk full.
     wait_for("two has stopped", lambda: register(one, "two-is-full", fat=True) and two.execute("pgrep --exact floe")[0] != 0)
     t.assertIn("No space left on device", journal(two))
