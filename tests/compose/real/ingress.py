@@ -22,6 +22,8 @@ def start_first() -> None:
             pages.append(project.curl())
             time.sleep(0.05)
     expect((set(pages), project.curl()), ({"one", "two"}, "two"), "the pages during and after the update")
+    contains(deploy.result().partition("is successful")[0], "a new instance serves https://start-first.example.com")
+    expect(re.findall(".*Connection refused.*", deploy.result()), [], "the complaints about a healthy start")
 
 
 def own_proxy() -> None:

@@ -21,7 +21,7 @@ use std::{
 };
 
 /// Maximum wait of each blocking query.
-const QUERY_WAIT: Nanos = Nanos::from_secs(2);
+pub(super) const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 /// For how long after the start of its tasks a brief monitor expects checks to fail.
 const START_TIME: Nanos = Nanos::from_secs(30);
 /// How many different outputs of a failing check are printed. The first is often from before the task listened.
@@ -64,13 +64,24 @@ pub(super) struct Monitor<'a> {
     pub(super) seen: Seen,
     /// Whether only the failures of allocations are printed, and a crash loop ends the wait.
     pub(super) is_brief: bool,
+    /// Whether a failing check is not printed while its tasks are starting.
+    pub(super) is_patient: bool,
     /// Put in front of reported lines.
     prefix: String,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(client: &'a ApiClient, job: &str, verbose: bool, progress: &'a mut Progress) -> Self {
-        Self { client, job: job.to_owned(), verbose, progress, seen: Seen::default(), is_brief: false, prefix: String::new() }
+        Self {
+            client,
+            job: job.to_owned(),
+            verbose,
+            progress,
+            seen: Seen::default(),
+            is_brief: false,
+            is_patient: false,
+            prefix: String::new(),
+        }
     }
 
     pub(super) fn with_prefix(self, prefix: String) -> Self {
@@ -397,8 +408,10 @@ impl<'a> Monitor<'a> {
             failures.clear();
             updates = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
-        let is_starting = self.is_brief && alloc.task_states.values().all(|task| task.started_at.plus(START_TIME).0 > output::now_nanos());
-        for (key, check) in alloc.checks.iter().filter(|_| !is_starting) {
+        let is_judged = alloc.deployment_status.as_ref().is_some_and(|status| status.healthy.is_some());
+        let is_starting = (self.is_brief || (self.is_patient && !is_judged))
+            && alloc.task_states.values().all(|task| task.started_at.plus(START_TIME).0 > output::now_nanos());
+        for (key, check) in alloc.checks.iter().filter(|(_, check)| !is_starting || check.status == CheckStatus::Passing) {
             let passes = check.status == CheckStatus::Passing;
             // Skip checks that have no result yet: they are critical and have no output.
             let (result, reason) =

@@ -15,6 +15,7 @@ use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
     EvalStatus, JobId,
     release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
+    service::CheckStatus,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -136,12 +137,24 @@ struct Follower<'a> {
     /// The status and description that each job was last reported with.
     reported: BTreeMap<JobId, (StepStatus, String)>,
     backups: BTreeSet<String>,
+    /// The URLs that were reported before the release ended.
+    announced: BTreeSet<String>,
 }
 
 impl<'a> Follower<'a> {
     fn new(client: &'a ApiClient, detail: Detail) -> Self {
-        let (events, reported, backups) = Default::default();
-        Self { unchanged: &[], client, detail, progress: Progress::new(), output: LiveOutput::new(client), events, reported, backups }
+        let (events, reported, backups, announced) = Default::default();
+        Self {
+            unchanged: &[],
+            client,
+            detail,
+            progress: Progress::new(),
+            output: LiveOutput::new(client),
+            events,
+            reported,
+            backups,
+            announced,
+        }
     }
 
     /// Returns the release once it has ended, or lacks capacity.
@@ -200,7 +213,8 @@ impl<'a> Follower<'a> {
         for job in &release.jobs {
             let current = (job.status, job.description.clone());
             let is_new = self.reported.insert(job.id.clone(), current.clone()) != Some(current);
-            let details = if job.submit_index > 0 && (is_new || job.status.is_active()) { self.details(job, is_new).await } else { Ok(()) };
+            let details =
+                if job.submit_index > 0 && (is_new || job.status.is_active()) { self.details(release, job, is_new).await } else { Ok(()) };
             // While the job is active, the next round reads them again.
             if let Some(error) = details.err().filter(|_| is_new) {
                 self.progress.println(&format!("  cannot read the events of job {:?}: {error}", job.id));
@@ -227,7 +241,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Prints why a job is unplaced, a migration's output, and another job's events.
-    async fn details(&mut self, job: &ReleaseJob, is_new: bool) -> Result<(), ApiError> {
+    async fn details(&mut self, release: &Release, job: &ReleaseJob, is_new: bool) -> Result<(), ApiError> {
         let (id, version) = (job.id.as_str(), job.version.unwrap_or(0));
         if is_new && job.status == StepStatus::Unplaced {
             let evals = self.client.job_evaluations(id).await?;
@@ -244,9 +258,35 @@ impl<'a> Follower<'a> {
         }
         let mut monitor = Monitor::new(self.client, id, self.detail == Detail::Verbose, &mut self.progress).with_prefix(format!("{id}: "));
         monitor.is_brief = self.detail == Detail::Brief;
+        monitor.is_patient = self.detail != Detail::Verbose;
         monitor.seen = self.events.remove(&job.id).unwrap_or_default();
         let printed = monitor.print_version_updates(version, job.submit_index).await;
         self.events.insert(job.id.clone(), monitor.seen);
-        printed
+        printed?;
+        if job.status.is_active() && self.announced.len() < release.urls.len() { self.announce(release, job).await } else { Ok(()) }
+    }
+
+    /// Prints the URLs that a new instance serves while the release still watches it.
+    async fn announce(&mut self, release: &Release, job: &ReleaseJob) -> Result<(), ApiError> {
+        let mut instances = self.client.call(endpoint::JobServices(job.id.to_string()), &[], &()).await?.value;
+        instances.retain(|new| new.create_index > job.submit_index && new.health() == CheckStatus::Passing && !new.hostnames.is_empty());
+        if instances.is_empty() {
+            return Ok(());
+        }
+        let mut hosts = self.client.call(endpoint::Hostnames, &[], &()).await?.value;
+        hosts.retain(|host| host.certificate.is_some() && instances.iter().any(|new| new.hostnames.contains(&host.hostname)));
+        let is_served = |url: &&String| hosts.iter().any(|host| url.split('/').nth(2) == Some(host.hostname.as_str()));
+        // Another job may have the other paths of a host name.
+        let is_whole_site =
+            |url: &&String| release.urls.iter().filter(|other| other.split('/').nth(2) == url.split('/').nth(2)).count() == 1;
+        for url in release.urls.iter().filter(is_served).filter(is_whole_site) {
+            if !self.announced.insert(url.clone()) {
+                continue;
+            }
+            let text = format!("{}: a new instance serves {url}", job.id);
+            // Scripts read the URLs from standard output.
+            if self.detail == Detail::Brief { self.progress.println(&format!("  {text}")) } else { output::note(&text) }
+        }
+        Ok(())
     }
 }
