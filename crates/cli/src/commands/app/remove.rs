@@ -29,9 +29,11 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
         contents.view().print();
         ensure!(args.yes || confirm(&format!("Delete app {name:?} with its data?"))?, "cancelled");
         client.call(endpoint::DeleteApp(name.clone()), &[("dry_run", "true".to_owned())], &()).await.context("nothing was removed")?;
+        let tokens = super::token::remaining(client, name).await?.when(app.is_named && app.stage.is_empty());
         stop(client, name).await?;
         contents.delete_with_app(client, name).await?;
         return Ok(stages
+            .then(tokens)
             .then(contents.remains(client, app.is_named && !app.stage.is_empty()))
             .then(View::line(format!("Deleted app {name:?}"))));
     }

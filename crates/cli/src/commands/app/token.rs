@@ -7,6 +7,7 @@ use crate::{
 };
 use anyhow::{bail, ensure};
 use floe_api::{
+    ApiClient, ApiError,
     apps::AppStatus,
     route::endpoint,
     types::{AclPolicy, AclToken},
@@ -31,7 +32,7 @@ pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos) -> anyhow
         }
     }
     let policy = AclPolicy {
-        name: format!("floe-app-{name}"),
+        name: policy_name(name),
         description: "Written by floe app token".to_owned(),
         rules: rules(&app, &prefix),
         ..AclPolicy::default()
@@ -40,6 +41,21 @@ pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos) -> anyhow
     let request = AclToken { name: format!("{name} CI"), policies: vec![policy.name], expiration_ttl: ttl, ..AclToken::default() };
     let token = client.call(endpoint::CreateAclToken, &[], &request).await?.value;
     Ok(View::line(token.secret_id).note(format!("Store this as FLOE_TOKEN. To revoke it: floe acl token delete {}", token.accessor_id)))
+}
+
+fn policy_name(app: &str) -> String {
+    format!("floe-app-{app}")
+}
+
+/// Names the tokens that outlive a deleted app, if the caller may list them. They would also deploy a new app of that name.
+pub(super) async fn remaining(client: &ApiClient, app: &str) -> Result<View, ApiError> {
+    let tokens = match client.call(endpoint::AclTokens, &[], &()).await {
+        // ACLs are disabled, or this is no management token.
+        Err(ApiError::Refused { status: 400 | 403, .. }) => Vec::new(),
+        listed => listed?.value,
+    };
+    let own = tokens.iter().filter(|token| token.policies.contains(&policy_name(app)));
+    Ok(own.map(|token| View::line(format!("Kept a CI token. To revoke it: floe acl token delete {}", token.accessor_id))).collect())
 }
 
 fn rules(app: &AppStatus, stage_prefix: &str) -> String {
