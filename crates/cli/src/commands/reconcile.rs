@@ -27,6 +27,7 @@ use floe_model::{
     JobId, JobKey, Nanos,
     declared::{ExistingJob, Owner, PrunePolicy, Step, owner_of, plan_steps},
     ids::DEFAULT_NAMESPACE,
+    service::routes,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,6 +46,7 @@ const MAX_FILES: usize = 1000;
 const MAX_ATTEMPTS: usize = 3;
 /// Interval between polls of an agent that has no leader yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks for a pending recovery, each of which reads the backup repository.
 const RECOVERY_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -384,7 +386,8 @@ impl Reconciler<'_> {
         plan::count_whole_rollouts(&mut planned);
         if !self.args.dry_run {
             let submission = source.submission.clone();
-            self.register(JobRegisterRequest { job: Some(source.job.clone()), submission, ..request_with_index_check(index) }).await?;
+            let request = JobRegisterRequest { job: Some(source.job.clone()), submission, ..request_with_index_check(index) };
+            self.client.register_job(&request).await?;
         } else if !self.scope.is_quiet
             && let Some(found) = &planned.diff
         {
@@ -402,13 +405,28 @@ impl Reconciler<'_> {
         }
         job.stop = true;
         if !self.args.dry_run {
-            self.register(JobRegisterRequest { job: Some(job), ..request_with_index_check(index) }).await?;
+            let has_hostnames = routes::services(&job).any(|service| !service.hostnames.is_empty());
+            let stopped = self.client.register_job(&JobRegisterRequest { job: Some(job), ..request_with_index_check(index) }).await?;
+            if has_hostnames && !stopped.eval_id.is_empty() {
+                self.wait_for_scheduler(stopped.eval_id.as_str()).await?;
+            }
         }
         Ok(Outcome::Pruned)
     }
 
-    async fn register(&self, request: JobRegisterRequest) -> Result<(), StepError> {
-        Ok(self.client.register_job(&request).await.map(drop)?)
+    /// A stopped job keeps its host names until the scheduler has stopped its allocations. If that takes too long, the job that wants one
+    /// of them reports it.
+    async fn wait_for_scheduler(&self, eval_id: &str) -> Result<(), ApiError> {
+        let started = Instant::now();
+        let mut index = 0;
+        while started.elapsed() < SCHEDULER_TIMEOUT {
+            let response = self.client.evaluation(eval_id, index, super::monitor::QUERY_WAIT).await?;
+            if response.value.is_terminal() {
+                break;
+            }
+            index = response.index;
+        }
+        Ok(())
     }
 }
 

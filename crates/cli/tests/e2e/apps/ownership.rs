@@ -29,6 +29,7 @@ fn a_ci_token_deploys_its_app_and_previews_and_nothing_else() {
         let listed: Vec<_> =
             all.as_array().unwrap().iter().map(|app| format!("{} {} {}", app["Name"], app["Health"], app["Source"])).collect();
         assert_eq!(listed, [r#""shop" "healthy" "repository acme/shop""#, r#""shop-admin" "new" """#]);
+        assert_contains(&cluster.sh(&shop, "floe app remove -yes -delete-data").ok(), &["Kept a CI token"]);
     });
 }
 
@@ -70,7 +71,10 @@ fn an_inventory_names_an_app_and_prunes_no_data_unasked() {
         cluster.sh(&old, "floe deploy").fails(1, &["inventory hosts"]);
         cluster.sh(&old, "floe app remove -yes").fails(1, &["remove it there"]);
         assert_eq!(cluster.database(&old), database);
-        cluster.sh(&Project { extra: r#"job.db.meta."floe.leave" = "data";"#.to_owned(), ..named.clone() }, apply).ok();
+        // The old site holds the host name until the scheduler has seen its stop.
+        let pause = "floe operator scheduler set-config -pause-eval-broker";
+        let delayed = format!("{pause}=true; (sleep 3; {pause}=false) & {apply}");
+        cluster.sh(&Project { extra: r#"job.db.meta."floe.leave" = "data";"#.to_owned(), ..named.clone() }, &delayed).ok();
         assert_eq!(cluster.sh(&named, "floe app status -json").json()["Source"], "inventory hosts");
     });
 }
