@@ -133,7 +133,11 @@ impl<'a> Supervisor<'a> {
         let (dir, encoded) = (self.dir.clone(), serde_json::to_vec(context)?);
         if encoded != self.saved {
             let save = move || journal::replace(&dir, CONTEXT_FILE, &encoded).map(|()| encoded);
-            self.saved = floe_node::spawn_blocking(save).await??;
+            match floe_node::spawn_blocking(save).await? {
+                Ok(saved) => self.saved = saved,
+                // A full disk also stops the agent, and then ingress depends on the standby.
+                Err(error) => tracing::warn!(%error, "failed to save the DNS settings; the standby would use the previous ones"),
+            }
         }
         if !is_wanted {
             return self.kill_standby().await;

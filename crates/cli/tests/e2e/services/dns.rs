@@ -258,11 +258,15 @@ fn no_lookup_or_request_fails_while_agents_restart_and_the_server_is_down() {
                 assert_eq!(lookup(GATEWAY, "web.service.floe"), Ok(address));
             };
             assert!(client.terminate().success());
+            // As on a full disk, the next agents cannot replace this file.
+            let settings = journal.with_file_name("dns.json");
+            assert!(std::process::Command::new("mount").arg("--bind").args([&settings, &settings]).status().unwrap().success());
             restart();
             let idle = in_flight.lock().unwrap();
             client.kill();
             drop(idle);
             restart();
+            assert!(std::process::Command::new("umount").arg(&settings).status().unwrap().success());
             is_done.store(true, Ordering::Relaxed);
             lookups.join().unwrap();
         });
