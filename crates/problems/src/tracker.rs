@@ -117,11 +117,12 @@ impl Tracker {
         if stored.is_none() && timers.streak < CONFIRM_TIME && timers.waited < wait {
             return None;
         }
+        let is_new_rollback = crate::find::is_rollback(&problem) && stored.is_some_and(|stored| stored.summary != problem.summary);
         let problem = Problem {
             start_time: timers.first_found,
             end_time: None,
             silenced,
-            notified: stored.and_then(|stored| stored.notified.clone()),
+            notified: stored.filter(|_| !is_new_rollback).and_then(|stored| stored.notified.clone()),
             modify_index: stored.map_or(0, |stored| stored.modify_index),
             ..problem
         };

@@ -194,6 +194,12 @@ fn a_rollback_gets_a_message_of_its_own() {
     let id = cluster.world.state.latest_deployment(&key("web")).unwrap().id.clone();
     cluster.world.run(Command::UpdateDeployment { id, status: DeploymentStatus::Failed, description: "Failed".to_owned() });
     assert!(cluster.titles(35).contains(&"Warning: The deployment of job web version 1 failed and was rolled back".to_owned()));
+    cluster.report_all("web", None);
+    cluster.world.process_due_evals();
+    cluster.submit(&with_new_env(&bad, "worse"));
+    let id = cluster.world.state.latest_deployment(&key("web")).unwrap().id.clone();
+    cluster.world.run(Command::UpdateDeployment { id, status: DeploymentStatus::Failed, description: "Failed".to_owned() });
+    assert_eq!(cluster.titles(120), ["Warning: The deployment of job web version 3 failed and was rolled back"]);
 }
 
 #[test]
