@@ -1,6 +1,7 @@
 //! Derives a one-line explanation of a task's state from its events.
 
 use super::{TaskEvent, TaskPhase, TaskState, event};
+use crate::phrase::Phrase;
 
 /// Event types that end a task or prevent it from running.
 const CAUSES: &[&str] = &[
@@ -35,7 +36,8 @@ impl TaskState {
         // No event ended the task. If it has not started, its latest setup, template or download event tells what it is waiting for.
         let is_setup_event =
             |e: &&TaskEvent| matches!(e.event_type.as_str(), event::TASK_SETUP | event::TEMPLATE | event::DOWNLOADING_ARTIFACTS);
-        let waiting_on = self.events.iter().rev().find(|e| is_setup_event(e) && started.is_none());
+        let lacks_secret = |e: &&TaskEvent| e.event_type == event::DRIVER && Phrase::MissingInput.is_in(&e.display_message);
+        let waiting_on = self.events.iter().rev().find(|e| (is_setup_event(e) || lacks_secret(e)) && started.is_none());
         waiting_on.map(|e| e.display_message.clone())
     }
 }
@@ -74,6 +76,7 @@ mod tests {
             (TaskPhase::Pending, &[(RECEIVED, "")], None),
             (TaskPhase::Pending, &[(RECEIVED, ""), (TASK_SETUP, "waits for db")], Some("waits for db")),
             (TaskPhase::Pending, &[(TASK_SETUP, "ready"), (TEMPLATE, "Missing: x")], Some("Missing: x")),
+            (TaskPhase::Pending, &[(TASK_SETUP, "ready"), (DRIVER, "Missing: x")], Some("Missing: x")),
             (TaskPhase::Running, &[(TASK_SETUP, "x"), (STARTED, "")], None),
             (TaskPhase::Running, &[(TEMPLATE, "Missing: x"), (STARTED, ""), (TEMPLATE, "it is gone")], None),
             (TaskPhase::Dead, &[(STARTED, ""), (TERMINATED, "Exit Code: 0")], Some("Exit Code: 0")),
