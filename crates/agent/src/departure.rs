@@ -44,7 +44,7 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long tasks have to exit after the drain deadline.
 const EXIT_GRACE: Duration = Duration::from_secs(60);
 /// How long systemd may take to report its state.
-const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The drain metadata key that holds the marker's drain ID.
 const META_KEY: &str = "shutdown";
 /// The marker's file name in the data directory.
