@@ -157,7 +157,7 @@ impl SnapshotAgent {
             return Ok(if is_pruned { retained } else { target.prune(scope, now).await? });
         }
         let backup = save(&self.server, false, floe_state::archive::encode).await?;
-        let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.archive.len());
+        let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.archive.len() as u64);
         target.store(&name, Bytes::from(backup.archive)).await?;
         self.record_saved(size);
         Ok(target.prune(scope, now).await?)
@@ -170,9 +170,7 @@ impl SnapshotAgent {
         let (now, landmarks) = (self.server.now(), Landmarks::of(&self.server));
         let is_due = self.schedule.due(&retained, now) <= now || self.saved.as_ref().is_some_and(|saved| landmarks.is_ahead_of(saved));
         if is_due && (landmarks.has_content || !retained.is_empty()) {
-            let backup = save(&self.server, false, floe_state::archive::encode).await?;
-            let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.archive.len());
-            repository::store(&self.server, repository, scope, &name, backup).await?;
+            let (name, size) = repository::store(&self.server, repository, scope, now).await?;
             self.record_saved(size);
             retained.extend(self.schedule.parse(&scope.cluster, &name));
         } else if self.saved.as_ref().is_none_or(|saved| landmarks.migrated > saved.migrated)
@@ -190,17 +188,14 @@ impl SnapshotAgent {
         if self.saved.is_none() && repository::list(&self.server, repository, &scope).await?.iter().any(|saved| saved.created >= migrated) {
             return Ok(());
         }
-        let backup = save(&self.server, false, floe_state::archive::encode).await?;
-        let name = scope.schedule.name(cluster, self.server.now(), backup.index);
-        let size = backup.archive.len();
-        repository::store(&self.server, repository, &scope, &name, backup).await?;
+        let (_, size) = repository::store(&self.server, repository, &scope, self.server.now()).await?;
         self.record_saved(size);
         Ok(())
     }
 
-    fn record_saved(&self, bytes: usize) {
+    fn record_saved(&self, bytes: u64) {
         let target = &self.target;
-        self.status.update(|s| (s.saved, s.bytes) = (s.saved + 1, bytes as u64));
+        self.status.update(|s| (s.saved, s.bytes) = (s.saved + 1, bytes));
         tracing::info!(%target, bytes, "saved a snapshot");
     }
 }

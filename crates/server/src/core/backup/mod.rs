@@ -47,8 +47,6 @@ pub(crate) struct Backup<T = Vec<u8>> {
     pub(crate) archive: T,
     /// The Raft index of the last change included.
     pub(crate) index: u64,
-    /// The state that it holds.
-    pub(crate) state: State,
 }
 
 /// Takes a backup that includes every acknowledged write. With `is_stale`, uses the local state instead, which may lag but needs no leader.
@@ -57,6 +55,13 @@ pub(crate) async fn save<T: Send + 'static>(
     is_stale: bool,
     encode: impl FnOnce(&State, Origin) -> Result<T, ArchiveError> + Send + 'static,
 ) -> Result<Backup<T>, SaveError> {
+    let (state, origin) = capture(server, is_stale).await?;
+    // Use a blocking thread, because encoding and compression are slow and must not delay heartbeats.
+    let encoded = tokio::task::spawn_blocking(move || encode(&state, origin).map(|archive| Backup { archive, index: state.index() })).await;
+    Ok(encoded.map_err(|_| SaveError::Stopping)??)
+}
+
+async fn capture(server: &Server, is_stale: bool) -> Result<(State, Origin), SaveError> {
     let consensus = server.consensus();
     let state = if is_stale { server.view() } else { consensus.linearizable().await? };
     let origin = Origin {
@@ -67,8 +72,5 @@ pub(crate) async fn save<T: Send + 'static>(
         servers: consensus.members().into_iter().map(|member| member.id.to_string()).collect(),
         redacted: false,
     };
-    // Use a blocking thread, because encoding and compression are slow and must not delay heartbeats.
-    let encoded =
-        tokio::task::spawn_blocking(move || encode(&state, origin).map(|archive| Backup { archive, index: state.index(), state })).await;
-    Ok(encoded.map_err(|_| SaveError::Stopping)??)
+    Ok((state, origin))
 }

@@ -8,11 +8,12 @@ use super::target::{BackupScope, TargetError, run_blocking};
 use crate::core::Server;
 use floe_api::recovery::ClusterSnapshot;
 use floe_control::snapshots::Backup;
+use floe_model::Timestamp;
 use floe_restic::{Repository, Snapshot, Source};
-use floe_state::{Command, State, volume_operations::DataChange};
+use floe_state::{Command, State, archive::Spooled, volume_operations::DataChange};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
+    fs, io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
@@ -137,14 +138,13 @@ async fn record_writer(server: &Server, cluster: &str) -> Result<(), TargetError
     Ok(())
 }
 
-/// Saves the archive of `state` with the blobs of its uploads.
+/// Saves the current state with the blobs of its uploads. Returns the backup's name and the archive's size.
 pub(crate) async fn store(
     server: &Server,
     repository: &Repository,
     scope: &BackupScope,
-    name: &str,
-    super::Backup { state, archive: bytes, .. }: super::Backup,
-) -> Result<(), TargetError> {
+    now: Timestamp,
+) -> Result<(String, u64), TargetError> {
     record_writer(server, &scope.cluster).await?;
     let _no_pruning = server.backups().shared().await;
     let initialized = crate::core::volume_operations::repository::ensure_initialized(server, repository).await;
@@ -154,25 +154,31 @@ pub(crate) async fn store(
     if !listing.snapshots.iter().any(|s| s.hostname == server.config().name && tag(s, CLUSTER_TAG) == Some(scope.cluster.as_str())) {
         uploads.forget_verified();
     }
-    uploads.verify(&state).await?;
-    let (staging, missing) = run_blocking(move || {
+    uploads.verify(&server.view()).await?;
+    // Only after the slow steps, during which garbage collection could delete the blobs that the state lists.
+    let (state, origin) = super::capture(server, false).await?;
+    let name = scope.schedule.name(&scope.cluster, now, state.index());
+    let (staging, size) = run_blocking(move || {
         let staging = Staging::create(uploads.sibling("snapshot.saving"))?;
-        let missing = fs::write(staging.path().join(ARCHIVE_FILE), bytes)
-            .and_then(|()| uploads.link_into(&state, &staging.path().join(UPLOADS_DIR)))
-            .map_err(|source| TargetError::Staging { path: staging.path().to_owned(), source })?;
-        Ok::<_, TargetError>((staging, missing))
+        let failed = |source| TargetError::Staging { path: staging.path().to_owned(), source };
+        let missing = uploads.link_into(&state, &staging.path().join(UPLOADS_DIR)).map_err(failed)?;
+        if missing > 0 {
+            tracing::warn!(missing, "the snapshot lacks blobs of uploads that this server does not have");
+        }
+        let spool = tempfile::tempfile_in(staging.path()).map_err(failed)?;
+        let mut archive = Spooled::new(&state, origin, spool).and_then(Spooled::into_reader).map_err(super::SaveError::from)?;
+        let mut file = fs::File::create(staging.path().join(ARCHIVE_FILE)).map_err(failed)?;
+        let size = io::copy(&mut archive, &mut file).map_err(failed)?;
+        Ok::<_, TargetError>((staging, size))
     })
     .await?;
-    if missing > 0 {
-        tracing::warn!(missing, "the snapshot lacks blobs of uploads that this server does not have");
-    }
     let mut tags = vec![TAG.to_owned(), format!("{CLUSTER_TAG}{}", scope.cluster), format!("{NAME_TAG}{name}")];
     // Only a region with such a name can be linked, and another might not be a valid tag.
     let region = &server.config().region;
     tags.extend(floe_state::regions::check_region_name(region).is_ok().then(|| format!("{REGION_TAG}{region}")));
     let backup = floe_restic::Backup { source: Source::Directory(staging.path()), host: &server.config().name, tags: &tags };
     repository.backup(&backup, &|_, _| {}).await?;
-    Ok(())
+    Ok((name, size))
 }
 
 /// A directory with the content of one snapshot, which is deleted on drop. After a crash, its next use deletes it.

@@ -37,6 +37,8 @@ pub(crate) enum TargetError {
     Owner(#[from] Box<ServerError>),
     #[error(transparent)]
     Uploads(#[from] StoreError),
+    #[error(transparent)]
+    Save(#[from] super::SaveError),
     #[error("stage a snapshot in {}", .path.display())]
     Staging { path: PathBuf, source: std::io::Error },
     /// The server is shutting down.
