@@ -66,7 +66,7 @@ impl SnapshotReceiver {
 
     async fn install(&self, raft: &Raft, vote: crate::raft_types::Vote, bytes: Vec<u8>) -> Result<SnapshotResponse, String> {
         let snapshots = self.snapshots.clone();
-        let staged = executor::blocking(move || stage(&snapshots, &bytes)).await.map_err(|e| e.to_string())?;
+        let staged = executor::blocking(move || stage(&snapshots, bytes)).await.map_err(|e| e.to_string())?;
         let (meta, file) = staged?;
         let snapshot = Snapshot { meta, snapshot: file.clone() };
         let installed = raft_call::call(raft, |raft| async move { raft.install_full_snapshot(vote, snapshot).await }).await;
@@ -101,8 +101,10 @@ fn append_chunk(partial: &mut Option<Partial>, chunk: Chunk) -> Result<Option<Ve
 }
 
 /// Verifies the complete file and stages it. Blocks.
-fn stage(snapshots: &SnapshotStore, bytes: &[u8]) -> Result<(SnapshotMeta, SnapshotFile), String> {
-    let file = snapshots.stage(bytes).map_err(|e| floe_errors::chain(&e))?;
+fn stage(snapshots: &SnapshotStore, bytes: Vec<u8>) -> Result<(SnapshotMeta, SnapshotFile), String> {
+    let file = snapshots.stage(&bytes).map_err(|e| floe_errors::chain(&e))?;
+    // Reading it back needs as much memory again.
+    drop(bytes);
     let meta = file
         .read()
         .map_err(|e| floe_errors::chain(&e))

@@ -14,7 +14,7 @@ use crate::{
 };
 use bytes::Bytes;
 use floe_store::SnapshotFile;
-use std::time::Duration;
+use std::{io::Read, time::Duration};
 
 /// Timeout per chunk. A lost chunk delays every server waiting for a snapshot, so this is just long enough for a slow link.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -23,16 +23,18 @@ const INSTALL_BYTES_PER_SECOND: u64 = 8 << 20;
 
 pub(super) async fn send(client: &PeerClient, vote: Vote, file: SnapshotFile) -> Result<SnapshotResponse, StreamingError> {
     let _permit = client.peers.snapshot_permit.acquire().await.map_err(|e| Unreachable::new(&e))?;
-    let read = executor::blocking(move || file.bytes()).await.map_err(|e| Unreachable::new(&e))?;
-    let file = Bytes::from(read.map_err(|e| Unreachable::new(&e))?);
+    let opened = executor::blocking(move || file.open()).await.map_err(|e| Unreachable::new(&e))?;
+    let (total, mut reader) = opened.map_err(|e| Unreachable::new(&e))?;
     // Unique ID of this transfer.
     let transfer = (executor::random(), executor::random());
-    let total = file.len() as u64;
     let mut offset = 0;
-    while offset < file.len() {
-        let end = file.len().min(offset.saturating_add(client.chunk_bytes));
-        let chunk = Chunk { transfer, vote: vote.clone(), total, offset: offset as u64, bytes: file.slice(offset..end) };
-        let install_time = if end == file.len() { Duration::from_secs(total / INSTALL_BYTES_PER_SECOND) } else { Duration::ZERO };
+    while offset < total {
+        let mut bytes = vec![0; client.chunk_bytes.min(usize::try_from(total - offset).unwrap_or(usize::MAX))];
+        let read = executor::blocking(move || reader.read_exact(&mut bytes).map(|()| (reader, bytes))).await;
+        (reader, bytes) = read.map_err(|e| Unreachable::new(&e))?.map_err(|e| Unreachable::new(&e))?;
+        let end = offset + bytes.len() as u64;
+        let chunk = Chunk { transfer, vote: vote.clone(), total, offset, bytes: Bytes::from(bytes) };
+        let install_time = if end == total { Duration::from_secs(total / INSTALL_BYTES_PER_SECOND) } else { Duration::ZERO };
         match client.call(Rpc::Snapshot, &chunk, CHUNK_TIMEOUT + install_time).await? {
             ChunkResponse::More => offset = end,
             ChunkResponse::Over(response) => return Ok(response),

@@ -31,6 +31,14 @@ pub trait Directory: Debug + Send + Sync {
     /// # Errors
     /// When it cannot be read.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
+    /// A file's size, and a reader that still works after the file is removed.
+    ///
+    /// # Errors
+    /// When it cannot be opened.
+    fn open(&self, name: &str) -> io::Result<(u64, Box<dyn Read + Send>)> {
+        let content = self.read(name)?;
+        Ok((content.len() as u64, Box::new(io::Cursor::new(content))))
+    }
     /// Creates or replaces a file. It is not durable until [`Directory::sync_file`] and [`Directory::sync`].
     ///
     /// # Errors
@@ -82,6 +90,10 @@ impl Directory for FsDirectory {
     }
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         std::fs::read(self.path.join(name))
+    }
+    fn open(&self, name: &str) -> io::Result<(u64, Box<dyn Read + Send>)> {
+        let file = File::open(self.path.join(name))?;
+        Ok((file.metadata()?.len(), Box::new(file)))
     }
     fn write(&self, name: &str, fill: Fill<'_>) -> io::Result<()> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(self.path.join(name))?;

@@ -138,6 +138,14 @@ impl SnapshotFile {
         read.map_err(|source| SnapshotError::Io { action: "read", file: self.display(), source })
     }
 
+    /// The size of [`SnapshotFile::bytes`], and a reader of them that outlives the file's removal.
+    ///
+    /// # Errors
+    /// When it cannot be opened.
+    pub fn open(&self) -> Result<(u64, Box<dyn io::Read + Send>), SnapshotError> {
+        self.directory.open(&self.name()).map_err(|source| SnapshotError::Io { action: "read", file: self.display(), source })
+    }
+
     fn name(&self) -> String {
         if self.is_staged { format!("{}{STAGED_SUFFIX}", self.id.file_name()) } else { self.id.file_name() }
     }

@@ -185,6 +185,22 @@ fn staged_snapshot_is_used_only_after_adoption() {
 }
 
 #[test]
+fn a_transfer_outlives_its_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let snapshots = store(&dir);
+    let file = snapshots.save(id(7), b"meta", &body(7)).unwrap();
+    let expected = file.bytes().unwrap();
+    let (size, mut reader) = file.open().unwrap();
+    for index in [8, 9] {
+        snapshots.save(id(index), b"meta", &body(index)).unwrap();
+    }
+    assert!(file.open().is_err());
+    let mut sent = Vec::new();
+    assert_eq!(io::copy(&mut reader, &mut sent).unwrap(), size);
+    assert_eq!(sent, expected);
+}
+
+#[test]
 fn staging_corrupt_snapshot_leaves_no_file() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let sent = store(&from).save(id(7), b"meta", &body(7)).unwrap().bytes().unwrap();
