@@ -225,7 +225,7 @@ impl LogStore {
         .await
     }
 
-    /// Records the committed position. It is written with the next batch or on close, never with its own sync. After a crash it may be
+    /// Records the committed position. It is written with a later batch or on close, never with its own sync. After a crash it may be
     /// stale, which is safe because the next leader re-establishes the commit index.
     pub fn save_committed(&self, committed: Option<Position>) {
         let mut tail = self.shared.tail();

@@ -49,6 +49,9 @@ pub(crate) struct Job {
     pub(crate) _permit: Option<OwnedSemaphorePermit>,
 }
 
+/// Storing the committed position dirties a second tree, so most appends leave it to a later write or to the idle commit.
+const APPENDS_PER_COMMITTED: usize = 16;
+
 /// Executes a log's queued writes. It runs on its own thread, unless the log was opened with [`super::LogStore::open_without_writer_thread`]: then the
 /// caller runs it step by step, and may stop between any two steps to simulate a crash.
 pub struct LogWriter {
@@ -57,6 +60,7 @@ pub struct LogWriter {
     shared: Weak<Shared>,
     queue: mpsc::Receiver<Job>,
     failure: Option<LogError>,
+    appends_since_committed: usize,
 }
 
 /// Work that the writer has picked up but not yet written.
@@ -88,7 +92,7 @@ impl WrittenBatch {
 
 impl LogWriter {
     pub(super) fn new(file: Arc<LogFile>, shared: Weak<Shared>, queue: mpsc::Receiver<Job>) -> Self {
-        Self { file, shared, queue, failure: None }
+        Self { file, shared, queue, failure: None, appends_since_committed: 0 }
     }
 
     /// Spawns a thread that writes until every log handle is dropped, or a job without a write stops it.
@@ -171,7 +175,12 @@ impl LogWriter {
             return Ok(());
         }
         let shared = self.shared.upgrade();
-        let committed = shared.as_ref().and_then(|s| s.take_committed());
+        self.appends_since_committed += batch.len();
+        let mut committed = None;
+        if self.appends_since_committed >= APPENDS_PER_COMMITTED || writes().any(|write| !matches!(write, Write::Append(_))) {
+            self.appends_since_committed = 0;
+            committed = shared.as_ref().and_then(|s| s.take_committed());
+        }
         if let Some(shared) = &shared {
             shared.both_commit_slots_current.store(false, Ordering::Relaxed);
         }
