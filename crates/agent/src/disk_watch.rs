@@ -42,7 +42,7 @@ pub(crate) async fn monitor(data_dir: PathBuf, server: Option<Server>, client: O
                 Err(error) => tracing::warn!(error, "failed to keep a reserve of disk space"),
             }
             last = current;
-            sleep(INTERVAL).await;
+            sleep(floe_os::until_tick(INTERVAL)).await;
         }
     };
     let scan = async {
@@ -56,7 +56,7 @@ pub(crate) async fn monitor(data_dir: PathBuf, server: Option<Server>, client: O
             } else if size_if_above(&data_dir, SCAN_PERCENT - 3).is_none() && scanned.take().is_some() {
                 report(LARGEST_PATHS, "");
             }
-            sleep(3 * INTERVAL).await;
+            sleep(floe_os::until_tick(3 * INTERVAL)).await;
         }
     };
     tokio::join!(keep_reserve, scan);

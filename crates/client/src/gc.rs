@@ -53,7 +53,7 @@ impl Collector {
     /// Keeps finished allocations from piling up in memory and on disk. Runs until it is cancelled.
     pub(crate) async fn sweep(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
+            tokio::time::sleep(floe_os::until_tick(SWEEP_INTERVAL)).await;
             if let Err(error) = archive::archive_finished(&self).await.and(limit::enforce(&self).await) {
                 // The database has logged the failure, and the node reports it as a problem.
                 tracing::debug!(%error, "failed to archive finished allocations; retrying");

@@ -28,7 +28,7 @@ pub(crate) async fn report_health(host: Arc<Host>, db: Db) {
             }
             _ => {}
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(floe_os::until_tick(POLL_INTERVAL)).await;
     }
 }
 

@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Enforces the disk limits of all live allocations until the agent stops.
 pub(crate) async fn enforce_limits(host: Arc<Host>, registry: Registry, stop: CancellationToken) {
     let mut schedule = ScanSchedule::default();
-    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(floe_os::until_tick(POLL_INTERVAL))).await.is_some() {
         let free = free_bytes(host.paths.allocs());
         let started = clock::now();
         if !schedule.is_due(free, started) {

@@ -23,7 +23,7 @@ pub(crate) async fn reclaim_space(collector: Arc<Collector>, stop: CancellationT
     let Collector { host, registry, .. } = &*collector;
     let (mut evictor, mut collected_at) = (Evictor::default(), Instant::now());
     let mut retained = RetainedLogs::default();
-    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(floe_os::until_tick(POLL_INTERVAL))).await.is_some() {
         let space = Space::of(host.paths.allocs());
         if space.is_low() || space.problem().is_some() || collected_at.elapsed() >= GC_INTERVAL {
             let live = registry.read().values().filter(|entry| !entry.runner.is_finished()).cloned().collect();

@@ -76,7 +76,7 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
                 host.node.send_modify(|node| set_problems(Arc::make_mut(node), problems));
             }
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        tokio::time::sleep(floe_os::until_tick(CHECK_INTERVAL)).await;
     }
 }
 

@@ -19,7 +19,7 @@ impl OomKills {
     pub(crate) async fn monitor(self) {
         let mut earlier = [None; 2];
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(floe_os::until_tick(POLL_INTERVAL)).await;
             let count = node_count();
             // Wake them twice, because the kernel counts a kill for the node before it does for the cgroup.
             if count.is_none() || count != earlier[0] {

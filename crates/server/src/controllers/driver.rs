@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep};
 const PANIC_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), STABLE_TIME);
 /// An instance that has run for this long ends the backoff.
 const STABLE_TIME: Duration = Duration::from_secs(30);
+/// Controllers with at most this period wake together.
+const MAX_ALIGNED_PERIOD: Duration = Duration::from_secs(2);
 /// How often a lasting error is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -139,7 +141,7 @@ async fn run_keys<C: Controller, K: Clone + PartialEq + Send + Sync>(
             }
             Some(ended) = running.next() => started.retain(|(key, _)| Ok(key) != ended.as_ref()),
             () = changed(&mut changes) => {}
-            () = sleep(C::PERIOD) => {}
+            () = sleep(pause(context.server(), C::PERIOD)) => {}
         }
     }
 }
@@ -168,7 +170,7 @@ async fn run_passes<C: Controller>(context: &C::Context, mut controller: C) {
             _ => {}
         }
         let (limit, watches_topics) = match result.unwrap_or_else(|_| Next::After(backoff.advance())) {
-            Next::Idle => (C::PERIOD, true),
+            Next::Idle => (pause(context.server(), C::PERIOD), true),
             Next::Within(limit) => (limit, true),
             Next::After(limit) => (limit, false),
             Next::Now => continue,
@@ -181,6 +183,10 @@ async fn run_passes<C: Controller>(context: &C::Context, mut controller: C) {
             () = sleep(limit) => {}
         }
     }
+}
+
+fn pause(server: &Server, period: Duration) -> Duration {
+    if period <= MAX_ALIGNED_PERIOD { floe_os::until_tick_at(server.now().0, period) } else { period }
 }
 
 fn subscribe<C: Controller>(context: &C::Context) -> Subscription {

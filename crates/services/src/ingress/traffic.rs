@@ -128,7 +128,7 @@ impl Traffic {
                 tail
             });
             tail = pass.await.inspect_err(|error| tracing::error!(%error, "failed to count requests")).unwrap_or_default();
-            sleep(READ_INTERVAL).await;
+            sleep(floe_os::until_tick(READ_INTERVAL)).await;
         }
     }
 

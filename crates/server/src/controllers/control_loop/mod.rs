@@ -86,6 +86,7 @@ impl Controller for ControlLoop {
                 Some(request) = inbox.recv() => leader.handle_request(request, server.now()),
             }
         }
+        tick.reset_after(floe_os::until_tick_at(server.now().0, TICK));
         leader.on_client_lag(client_runtime::lag());
         leader.tick(&server.view(), server.now());
         Ok(Next::Now)
