@@ -2,7 +2,7 @@
 
 use crate::{digest::Digest, error::ImageError};
 use bytes::Bytes;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Read, Write},
@@ -14,7 +14,7 @@ use std::{
 pub(crate) struct PartialBlob {
     file: File,
     path: PathBuf,
-    hash: Sha256,
+    hash: Context,
     bytes: u64,
 }
 
@@ -27,7 +27,7 @@ impl PartialBlob {
     pub(crate) fn open(path: &Path, size: u64) -> Result<Self, ImageError> {
         let mut options = OpenOptions::new();
         let file = options.read(true).append(true).create(true).mode(0o600).open(path).map_err(|e| io_error("open", path, e))?;
-        let mut partial = Self { file, path: path.to_owned(), hash: Sha256::new(), bytes: 0 };
+        let mut partial = Self { file, path: path.to_owned(), hash: Context::new(&SHA256), bytes: 0 };
         let mut chunk = vec![0; 64 << 10];
         loop {
             let n = partial.file.read(&mut chunk).map_err(|e| io_error("read", path, e))?;
@@ -52,7 +52,7 @@ impl PartialBlob {
     /// Discards the downloaded bytes.
     pub(crate) fn restart(&mut self) -> Result<(), ImageError> {
         self.file.set_len(0).map_err(|e| io_error("empty", &self.path, e))?;
-        self.hash = Sha256::new();
+        self.hash = Context::new(&SHA256);
         self.bytes = 0;
         Ok(())
     }

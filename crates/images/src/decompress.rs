@@ -2,22 +2,22 @@
 
 use crate::{digest::Digest, manifest::LayerFormat};
 use flate2::bufread::MultiGzDecoder;
+use ring::digest::{Context, SHA256};
 use ruzstd::decoding::{
     BlockDecodingStrategy, FrameDecoder,
     errors::{FrameDecoderError, ReadFrameHeaderError},
 };
-use sha2::{Digest as _, Sha256};
 use std::io::{self, BufRead, BufReader, Read};
 
 /// A reader that hashes the bytes read through it.
 pub(crate) struct HashingReader<R> {
     inner: R,
-    hash: Sha256,
+    hash: Context,
 }
 
 impl<R: Read> HashingReader<R> {
     pub(crate) fn new(inner: R) -> Self {
-        Self { inner, hash: Sha256::new() }
+        Self { inner, hash: Context::new(&SHA256) }
     }
 
     /// The digest of the bytes read so far.

@@ -1,7 +1,7 @@
-//! Content digests.
+//! Content digests. They use ring, which is much faster than the sha2 crate on processors without SHA instructions.
 
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::{fmt, str::FromStr};
 
 /// A SHA-256 content digest.
@@ -17,12 +17,16 @@ pub struct BadDigest(String);
 impl Digest {
     /// Computes the digest of `content`.
     pub fn of(content: &[u8]) -> Self {
-        Self(Sha256::digest(content).into())
+        let mut hash = Context::new(&SHA256);
+        hash.update(content);
+        Self::from_hash(hash)
     }
 
     /// Finalizes a running hash.
-    pub(crate) fn from_hash(hash: Sha256) -> Self {
-        Self(hash.finalize().into())
+    pub(crate) fn from_hash(hash: Context) -> Self {
+        let mut bytes = [0; 32];
+        bytes.copy_from_slice(hash.finish().as_ref());
+        Self(bytes)
     }
 
     /// The 64 hex digits, without the algorithm prefix.

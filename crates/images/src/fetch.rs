@@ -31,15 +31,13 @@ pub(crate) async fn fetch(store: &Store, origin: &Origin, blob: &Blob, on_progre
             }
         }
     }
-    blocking(move || Ok((partial.digest(), partial))).await.and_then(|(found, partial)| {
-        if found == blob.digest {
-            return partial.commit(&dest);
-        }
-        // Delete the corrupt file so that the next attempt does not resume from it.
-        partial.discard();
-        let image = origin.image();
-        Err(ImageError::Digest { image, what: format!("layer {}", blob.digest), found, expected: blob.digest })
-    })
+    let found = partial.digest();
+    if found == blob.digest {
+        return blocking(move || partial.commit(&dest)).await;
+    }
+    // Delete the corrupt file so that the next attempt does not resume from it.
+    partial.discard();
+    Err(ImageError::Digest { image: origin.image(), what: format!("layer {}", blob.digest), found, expected: blob.digest })
 }
 
 /// Requests the rest of a blob and appends the response to `partial`.

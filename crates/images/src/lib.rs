@@ -41,6 +41,8 @@ mod origin;
 mod pull;
 #[cfg(target_os = "linux")]
 mod pull_task;
+#[cfg(target_os = "linux")]
+mod read_ahead;
 mod reference;
 mod registry;
 mod settings;

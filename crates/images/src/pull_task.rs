@@ -32,6 +32,15 @@ const MAX_INDEX_DEPTH: usize = 4;
 /// A reader of a layer blob, and the blob's format.
 type LayerSource = (Box<dyn Read + Send>, LayerFormat);
 
+/// The digest of a layer as it is stored. That of its uncompressed archive is always checked.
+#[derive(Clone, Copy)]
+enum BlobDigest {
+    Unknown,
+    Claimed(Digest),
+    /// The download has checked it.
+    Verified(Digest),
+}
+
 fn open_file(path: PathBuf, format: LayerFormat) -> impl FnOnce(&str) -> Result<LayerSource, ImageError> {
     move |image| layout::open(image, &path).map(|file| (Box::new(file) as Box<dyn Read + Send>, format))
 }
@@ -217,7 +226,7 @@ impl PullTask {
                 None => None,
             };
             let open = open_file(self.inner.store.blob_path(&origin.file_id(blob)), *format);
-            let unpacked = self.unpack_layer(&mut layers, *chain, *id, Some(blob.digest), open).await;
+            let unpacked = self.unpack_layer(&mut layers, *chain, *id, BlobDigest::Verified(blob.digest), open).await;
             if let Some(download) = download.filter(|_| !matches!(unpacked, Err(ImageError::Cancelled { .. }))) {
                 download.delete_blob();
             }
@@ -288,7 +297,7 @@ impl PullTask {
         layers: &mut Vec<Layer>,
         chain: Digest,
         diff_id: Digest,
-        blob_digest: Option<Digest>,
+        blob: BlobDigest,
         open: impl FnOnce(&str) -> Result<LayerSource, ImageError> + Send + 'static,
     ) -> Result<(), ImageError> {
         let used: u64 = layers.iter().map(|l| l.bytes).sum();
@@ -296,6 +305,11 @@ impl PullTask {
         let lock = self.inner.lock(format!("layer {chain}")).await;
         let (store, name, stop) = (self.inner.store.clone(), self.name.clone(), self.stop.clone());
         let keep_setuid = self.inner.settings.keep_setuid;
+        let (label, blob_digest) = match blob {
+            BlobDigest::Unknown => (diff_id, None),
+            BlobDigest::Claimed(digest) => (digest, Some(digest)),
+            BlobDigest::Verified(digest) => (digest, None),
+        };
         let work = move || {
             // Hold the lock until unpacking ends, even if the pull is cancelled.
             let _lock = lock;
@@ -307,7 +321,7 @@ impl PullTask {
             let unpacked = open(&name).and_then(|(reader, format)| {
                 let options =
                     UnpackOptions { dest: &dest, lowers: &lowers, format, diff_id, blob_digest, budget, keep_setuid, stop: &stop };
-                unpack(reader, &options).map_err(|e| e.into_image_error(&name, blob_digest.unwrap_or(diff_id)))
+                unpack(reader, &options).map_err(|e| e.into_image_error(&name, label))
             });
             let finished = unpacked.and_then(|bytes| store.commit_layer(&chain, bytes).map(|()| bytes));
             if finished.is_err() {
@@ -337,7 +351,7 @@ impl PullTask {
         let mut layers = Vec::new();
         for (((blob, format), id), chain) in manifest.layers.iter().zip(&ids).zip(&chain_ids) {
             let open = open_file(layout::blob_path(&dir, &blob.digest), *format);
-            self.unpack_layer(&mut layers, *chain, *id, Some(blob.digest), open).await?;
+            self.unpack_layer(&mut layers, *chain, *id, BlobDigest::Claimed(blob.digest), open).await?;
         }
         self.save_record(digest, config, layers).await
     }
@@ -352,7 +366,7 @@ impl PullTask {
         let _pins: Vec<Pin> = chain_ids.iter().map(|c| self.inner.store.pin(PinTarget::Layer(*c))).collect();
         let mut layers = Vec::new();
         for ((span, id), chain) in contents.layers.into_iter().zip(&ids).zip(&chain_ids) {
-            self.unpack_layer(&mut layers, *chain, *id, None, move |image: &str| archive::layer(image, span)).await?;
+            self.unpack_layer(&mut layers, *chain, *id, BlobDigest::Unknown, move |image: &str| archive::layer(image, span)).await?;
         }
         self.save_record(digest, config, layers).await
     }

@@ -7,6 +7,7 @@ use crate::{
     layer::{self, Change},
     layer_dir::{Attributes, Dir, LayerDir, path_error, set_owner},
     manifest::LayerFormat,
+    read_ahead::ReadAhead,
     tarball::{self, Entry},
 };
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT};
@@ -16,6 +17,7 @@ use std::{
     io::{Read, Write},
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
+    thread,
 };
 use tar::EntryType;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +43,7 @@ pub(crate) struct UnpackOptions<'a> {
     pub(crate) format: LayerFormat,
     /// The digest of the uncompressed archive.
     pub(crate) diff_id: Digest,
-    /// The digest of the compressed blob, if known.
+    /// The digest of the compressed blob, unless it is unknown or already verified.
     pub(crate) blob_digest: Option<Digest>,
     /// Maximum unpacked size, in bytes.
     pub(crate) budget: u64,
@@ -52,9 +54,7 @@ pub(crate) struct UnpackOptions<'a> {
 }
 
 /// Unpacks a layer and returns its size in bytes. After an error the directory's contents are unusable.
-pub(crate) fn unpack(reader: impl Read, options: &UnpackOptions<'_>) -> Result<u64, LayerError> {
-    let mut blob = HashingReader::new(reader);
-    let mut archive = HashingReader::new(Decompressor::new(&mut blob, options.format));
+pub(crate) fn unpack(mut reader: impl Read + Send, options: &UnpackOptions<'_>) -> Result<u64, LayerError> {
     let mut unpacker = Unpacker {
         layer_dir: LayerDir::open(options.dest, options.lowers)?,
         stop: options.stop,
@@ -63,25 +63,38 @@ pub(crate) fn unpack(reader: impl Read, options: &UnpackOptions<'_>) -> Result<u
         keep_setuid: options.keep_setuid,
     };
     unpacker.layer_dir.set_root_attributes(Attributes { uid: 0, gid: 0, mode: 0o755 })?;
-    match options.format {
-        LayerFormat::Wasm => write_wasm_module(&mut archive, &options.dest.join(WASM_MODULE_FILE), &mut unpacker.remaining)?,
-        LayerFormat::Plain | LayerFormat::Gzip | LayerFormat::Zstd => tarball::for_each(&mut archive, |item| unpacker.apply(item))?,
-    }
-    // Data may follow the tar end marker. It is part of the digest, and counts against the budget.
-    drain(&mut archive, &mut unpacker.remaining)?;
-    let found = archive.digest();
-    if found != options.diff_id {
-        return Err(LayerError::Digest { found, expected: options.diff_id });
-    }
     if let Some(expected) = options.blob_digest {
+        let mut blob = HashingReader::new(reader);
+        extract(&mut blob, options, &mut unpacker)?;
         drain(&mut blob, &mut unpacker.remaining)?;
         let found = blob.digest();
         if found != expected {
             return Err(LayerError::Digest { found, expected });
         }
+    } else {
+        extract(&mut reader, options, &mut unpacker)?;
     }
     unpacker.layer_dir.sync()?;
     Ok(options.budget - unpacker.remaining)
+}
+
+/// Decompresses on one thread, verifies the archive's digest on another, and writes the files on this one.
+fn extract(blob: &mut (dyn Read + Send), options: &UnpackOptions<'_>, unpacker: &mut Unpacker<'_>) -> Result<(), LayerError> {
+    let no_thread = |error| LayerError::io("start a thread", error);
+    thread::scope(|scope| {
+        let mut hashed = HashingReader::new(ReadAhead::spawn(scope, Decompressor::new(blob, options.format)).map_err(no_thread)?);
+        thread::scope(|scope| {
+            let mut archive = ReadAhead::spawn(scope, &mut hashed).map_err(no_thread)?;
+            match options.format {
+                LayerFormat::Wasm => write_wasm_module(&mut archive, &options.dest.join(WASM_MODULE_FILE), &mut unpacker.remaining)?,
+                LayerFormat::Plain | LayerFormat::Gzip | LayerFormat::Zstd => tarball::for_each(&mut archive, |item| unpacker.apply(item))?,
+            }
+            // Data may follow the tar end marker. It is part of the digest, and counts against the budget.
+            drain(&mut archive, &mut unpacker.remaining)
+        })?;
+        let found = hashed.digest();
+        if found == options.diff_id { Ok(()) } else { Err(LayerError::Digest { found, expected: options.diff_id }) }
+    })
 }
 
 /// Writes the single file of a WebAssembly layer.
@@ -202,7 +215,7 @@ impl Unpacker<'_> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(&dir.fd, name, flags, Mode::from_raw_mode(0o600)).map_err(|e| path_error("make file", &path, e))?;
         let mut file = File::from(fd);
-        let mut chunk = vec![0; CHUNK_BYTES];
+        let mut chunk = vec![0; usize::try_from(item.size).map_or(CHUNK_BYTES, |size| size.min(CHUNK_BYTES))];
         let mut written = 0u64;
         loop {
             let n = item.content.read(&mut chunk).map_err(LayerError::Corrupt)?;

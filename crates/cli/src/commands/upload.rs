@@ -218,7 +218,8 @@ fn read_chunks(local: &LocalBlob, mut offset: u64, deliver: impl Fn(Chunk) -> bo
 }
 
 fn compress(data: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    // Level 1 has only fixed Huffman codes, which is a poor trade on a slow uplink.
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::new(2));
     encoder.write_all(data)?;
     encoder.finish()
 }
