@@ -5,10 +5,17 @@ use clap::Command;
 
 /// A command that no group names is listed last.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Daily", &["deploy", "status", "logs", "problems", "top", "releases", "rollback", "console", "exec", "var", "stage", "proxy", "ui"]),
-    ("Job", &["job", "alloc", "deployment", "eval", "service", "volume", "image", "scaling", "events", "fmt", "up"]),
-    ("Access", &["context", "login", "acl", "namespace"]),
-    ("Cluster", &["cluster", "doctor", "node", "server", "operator", "region", "silence", "notify", "plugin", "import", "system"]),
+    (
+        "Daily",
+        &[
+            "deploy", "apps", "app", "status", "logs", "problems", "top", "releases", "rollback", "console", "exec", "var", "stage",
+            "volume", "proxy", "ui",
+        ],
+    ),
+    ("Setup", &["up", "cluster", "context", "doctor"]),
+    ("Job", &["job", "alloc", "deployment", "eval", "service", "image", "scaling", "events", "fmt"]),
+    ("Access", &["login", "acl", "namespace"]),
+    ("Cluster", &["node", "server", "operator", "region", "silence", "notify", "plugin", "import", "system"]),
     ("Agent", &["agent", "config", "agent-info", "check", "monitor"]),
 ];
 
