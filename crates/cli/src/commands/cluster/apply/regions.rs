@@ -29,7 +29,8 @@ pub(in crate::commands::cluster) fn command(args: &ApplyArgs, region: Option<&st
     let result = apply_all(args, &projects, &report).inspect_err(|error| report.error(error));
     if args.unattended
         && !args.dry_run
-        && let Err(error) = notify::send(&projects, &args.skip, &unattended::outcome(&report.done.borrow(), result.as_ref().err()))
+        && let Err(error) =
+            notify::send(&projects, &args.skip, &unattended::outcome(&report.done.borrow(), &args.skip, result.as_ref().err()))
     {
         output::warning(&format!("{error:#}"));
     }

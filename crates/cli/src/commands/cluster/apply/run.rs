@@ -157,8 +157,13 @@ impl StepRunner<'_> {
         self.retry(self.timeout(), || self.apply.api.write("PUT", &format!("/v1/node/{id}/drain"), &request))?;
         self.retry(deadline.to_std() + self.timeout(), || {
             let view = self.apply.api.view()?;
-            let remaining = view.allocs.iter().filter(|alloc| alloc.node_id.as_str() == id && !alloc.client_status.is_terminal()).count();
-            ensure!(!view.nodes.iter().any(|node| node.id.as_str() == id && node.drain), "draining: {remaining} allocations are left");
+            let remaining = view.allocs.iter().filter(|alloc| alloc.node_id.as_str() == id && !alloc.client_status.is_terminal());
+            let names: Vec<_> = remaining.map(|alloc| alloc.name.as_str()).take(5).collect();
+            ensure!(
+                !view.nodes.iter().any(|node| node.id.as_str() == id && node.drain),
+                "draining: waiting for {}; what no other node can run stays until -drain-deadline ({deadline})",
+                names.join(", ")
+            );
             Ok(())
         })
     }

@@ -53,7 +53,11 @@ impl Apply<'_> {
     pub(super) fn require_no_critical_problem(&self) -> anyhow::Result<()> {
         let (problems, silences) = self.api.problems().context("list the cluster's problems")?;
         let critical = blocking(&problems, &silences, Timestamp(crate::output::now_nanos()));
-        ensure!(critical.is_empty(), "a critical problem is open: {}. Fix or silence it, or {BY_HAND}", critical.join("; "));
+        ensure!(
+            critical.is_empty(),
+            "a critical problem is open: {}. Fix it, add a silence of your own, or {BY_HAND}",
+            critical.join("; ")
+        );
         Ok(())
     }
 }
@@ -74,12 +78,13 @@ fn blocking<'a>(problems: &'a [Problem], silences: &[Silence], now: Timestamp) -
 }
 
 /// Describes a run by its finished steps and its error.
-pub(super) fn outcome(done: &[Step], error: Option<&anyhow::Error>) -> UpdateReport {
+pub(super) fn outcome(done: &[Step], skipped: &[String], error: Option<&anyhow::Error>) -> UpdateReport {
     let mut lines = Vec::from_iter(error.map(|error| format!("{error:#}")));
     lines.extend(done.iter().map(|step| format!("Done: {step}")));
     if lines.is_empty() {
         lines.push("The hosts were already up to date.".to_owned());
     }
+    lines.extend(skipped.iter().map(|host| format!("Skipped, and not updated: {host}")));
     let mut report = UpdateReport::new(lines.join("\n"));
     report.has_failed = error.is_some();
     report

@@ -155,6 +155,7 @@ is_confirmed() {
 }
 
 switch() {
+  started=$(date +%s)
   if activate "$target"; then
     keep_open
     [ "$(cat restart-agent)" = no ] || systemctl restart floe.service
@@ -166,9 +167,11 @@ switch() {
   fi
   report rolling-back
   # Afterwards the journal would end with the previous generation's messages.
-  agent_error=$(systemctl is-active --quiet floe.service || journalctl --no-pager --quiet --output cat --lines 3 _SYSTEMD_UNIT=floe.service)
+  agent_error=$(systemctl is-active --quiet floe.service || for field in _SYSTEMD_UNIT UNIT; do
+    journalctl --no-pager --quiet --output cat --since "@$started" "$field=floe.service" | tail -n 3
+  done)
   activate "$previous" || finish stuck
-  [ -z "$agent_error" ] || printf 'floe: the agent of the new generation logged:\n%s\n' "$agent_error"
+  [ -z "$agent_error" ] || printf 'floe: the journal of the agent before the rollback:\n%s\nfloe: and after it:\n' "$agent_error"
   finish rolled-back
 }
 

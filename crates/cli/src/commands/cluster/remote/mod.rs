@@ -105,6 +105,11 @@ impl Login<'_> {
             Some(SSH_FAILED) if stderr.contains("Permission denied") => {
                 anyhow!("{name}: {destination} rejected the login: authorize your SSH key there, and load it with ssh-add ({last})")
             }
+            Some(SSH_FAILED) if stderr.contains("Host key verification failed") => {
+                anyhow!(
+                    "{name}: {destination} {Unreachable} ({last}): add its host key to known_hosts, or to a workflow's FLOE_KNOWN_HOSTS"
+                )
+            }
             Some(SSH_FAILED) if !self.is_declared => {
                 anyhow!("{destination} {Unreachable} ({last}): start the machine, or correct its address")
             }
