@@ -14,6 +14,8 @@ build-hook = $1/nix __build-remote"
 mkdir bin tmp
 cat >bin/floe <<'STUB'
 #!/bin/sh
+case "$*" in *-typo*) exit 1 ;; *-help) exit 0 ;; esac
+[ "$2" != notify ] || git rev-parse HEAD >"$top/notified-from"
 echo "$*" >>"$top/calls"
 [ "$2" != apply ] || { cp flake.lock "$top/applied" && eval "${AT_APPLY:-}"; }
 STUB
@@ -27,7 +29,7 @@ run() {
   local before status=0
   before=$(git -C "$published" rev-parse main)
   : >calls
-  { sh site/cluster/floe-update.sh -timeout 9m || status=$?; } >log 2>&1
+  { sh site/cluster/floe-update.sh "${FLAG:--timeout}" 9m || status=$?; } >log 2>&1
   [ $status = "$1" ]
   [[ $(paste -sd'|' calls) =~ ^$2$ ]]
   [ "$(git -C "$published" rev-list --count --author=floe "$before..main")" = "$3" ]
@@ -88,3 +90,8 @@ run 0 "$apply" 1
 # The checkout is now behind origin.
 release '"true"'
 run 0 "$apply" 1
+release '"true"'
+FLAG=-help run 1 "" 0
+FLAG=-dry-run run 1 "" 0
+FLAG=-typo run 1 "$notify floe cluster apply does not accept$rest" 0
+git -C origin rev-parse main | cmp - notified-from

@@ -3,6 +3,12 @@
 # Updates flake.lock, checks the flake and applies it. Only then does the branch get the new lock file: on origin, if there is such a remote.
 # It needs floe, nix, git and ssh. See docs/guide/apply.md in floe.
 set -eu
+for flag; do
+  case $flag in -h | -help | --help | -dry-run* | --dry-run*)
+    echo "floe-update.sh passes its flags to floe cluster apply, and commits flake.lock if that succeeds. For $flag, run that command itself." >&2
+    exit 1
+  esac
+done
 cd "$(dirname "$0")"
 export NIX_SSHOPTS="${NIX_SSHOPTS:-} -o StrictHostKeyChecking=yes" GIT_TERMINAL_PROMPT=0
 checkout=$PWD
@@ -10,15 +16,17 @@ work=
 
 nix() { command nix --extra-experimental-features 'nix-command flakes' "$@"; }
 
+notify_from() { cd "$1" && floe cluster notify -failed -message "$failure See ${UPDATE_LOG:-the output of floe-update.sh on $(uname -n)}"; }
+
 # $failure is the notification to send if the script ends at this point.
 finish() {
   status=$(($? != 0))
-  cd "$checkout"
   if [ -n "$failure" ]; then
     echo "floe-update.sh: $failure" >&2
-    floe cluster notify -failed -message "$failure See ${UPDATE_LOG:-the output of floe-update.sh on $(uname -n)}" ||
-      echo "floe-update.sh: the notification could not be sent" >&2
+    # The fetched inventory is the newer one, but it may be what is broken.
+    { [ -n "$work" ] && notify_from "$work/$directory"; } || notify_from "$checkout" || echo "floe-update.sh: the notification could not be sent" >&2
   fi
+  cd "$checkout"
   [ -z "$work" ] || { rm -rf "$work" && git worktree prune; }
   exit "$status"
 }
@@ -35,6 +43,10 @@ base=$(newest_commit)
 work=$(mktemp -d)
 git worktree add --quiet --detach "$work" "$base"
 cd "$work/$directory"
+
+# apply cannot notify of a usage error.
+failure="floe cluster apply does not accept the script's flags. No host was changed."
+floe cluster apply -unattended "$@" -help >/dev/null
 
 failure="flake.lock could not be updated. No host was changed."
 nix flake update
