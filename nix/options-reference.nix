@@ -12,6 +12,7 @@ let
     options
     ;
 
+  secretPath = "absolute path outside /nix/store, as a string (the store is world-readable; with sops-nix or agenix, use the secret's path attribute)";
   toNix =
     value:
     if value._type or "" == "literalExpression" then
@@ -26,20 +27,18 @@ let
       builtins.toJSON value;
   field =
     label: text:
-    if lib.hasSuffix "\n" text then
-      "- ${label}:\n\n```nix\n${text}```\n"
-    else
-      "- ${label}: `${text}`\n";
+    if lib.hasSuffix "\n" text then "${label}:\n\n```nix\n${text}```\n" else "${label}: `${text}`.\n";
 
   section =
     name: option:
     "\n### `${name}`\n\n"
     + builtins.replaceStrings [ "{option}" ] [ "" ] (lib.removeSuffix "\n" option.description)
     + "\n\n"
-    + field "Type" option.type.description
-    + lib.optionalString (option ? defaultText || option ? default) (
+    + field "Type" (builtins.replaceStrings [ secretPath ] [ "secret path" ] option.type.description)
+    + lib.optionalString (option ? defaultText || option.default or null != null) (
       field "Default" (toNix (option.defaultText or option.default))
     )
+    + lib.optionalString (!(option ? defaultText || option ? default)) "No default.\n"
     + lib.optionalString (option ? example) (field "Example" (toNix option.example));
 
   sections =
@@ -62,6 +61,7 @@ in
   <!-- Generated from modules/ by nix/options-reference. Do not edit. -->
 
   The [NixOS guide](../guide/nixos.md) covers deployment and the inventory, which sets many of these options for you.
+  The default is `null` unless stated. A secret path is an ${secretPath}.
 
   ## Agent
 
