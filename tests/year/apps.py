@@ -68,8 +68,7 @@ class App:
     def remove(self, by_purge: bool = False) -> None:
         self.check()
         if self.stage:
-            # It is refused during the stage's backup.
-            eventually(lambda: self.floe(f"stage remove -yes {self.stage}"))
+            self.floe(f"stage remove -yes {self.stage}")
         elif by_purge:
             for job in ["web", "migrate", "db"]:
                 self.floe(f"job stop -purge -yes -detach {job}")
