@@ -38,6 +38,9 @@ def commands(tree: Path) -> Iterator[str]:
     yield from (f"command {name}" for name in re.findall("(?m)^#+ (floe .*)", read(tree / "docs/reference/cli.md")))
     for command, argument, *_ in rows(tree / "docs/reference/cli.md", "| Argument |"):
         yield from (f"flag {command.replace('Global flags', 'floe')} {flag}" for flag in re.findall(r"[` ](-\w[\w-]*)", argument))
+    for section in re.split("(?m)^#+ ", read(tree / "docs/reference/cli.md")):
+        common = section.partition("\n[Common flags]")[2].partition("\n")[0]
+        yield from (f"flag {section.splitlines()[0]} {flag}" for flag in re.findall(r"[` ](-\w[\w-]*)", common))
     for _, short, command, *_ in rows(tree / "docs/reference/cli.md", "| Shortcut |"):
         yield f"command {short} means {command}".replace("`", "")
 

@@ -2,6 +2,7 @@
 
 use crate::{args::Cli, argv::ALIASES};
 use clap::{Arg, Command, CommandFactory};
+use std::collections::BTreeMap;
 
 const INTRO: &str = "# Command-line reference
 
@@ -36,23 +37,49 @@ fn row(arg: &Arg) -> String {
     format!("| `{}` | {} |\n", syntax(arg).replace('|', "\\|"), help.replace('\\', "\\\\").replace('|', "\\|").replace('*', "\\*"))
 }
 
+fn is_listed(arg: &&Arg) -> bool {
+    arg.get_id() != "help" && !arg.is_hide_set()
+}
+
+fn flags(command: &Command) -> Vec<&Arg> {
+    let own = command.get_arguments().filter(is_listed).filter(|arg| !arg.is_global_set() && !arg.is_positional());
+    own.chain(command.get_subcommands().flat_map(flags)).collect()
+}
+
+/// The most frequent row of each flag that at least three commands describe alike, by its syntax.
+fn common_rows(root: &Command) -> BTreeMap<String, String> {
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+    for arg in flags(root) {
+        *counts.entry((syntax(arg), row(arg))).or_default() += 1;
+    }
+    let mut repeated: Vec<_> = counts.into_iter().filter(|(_, count)| *count >= 3).collect();
+    repeated.sort_by_key(|(_, count)| *count);
+    repeated.into_iter().map(|(flag, _)| flag).collect()
+}
+
 fn table<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
-    let rows: String = args.filter(|arg| arg.get_id() != "help" && !arg.is_hide_set()).map(row).collect();
+    let rows: String = args.filter(is_listed).map(row).collect();
     if rows.is_empty() { rows } else { format!("\n| Argument | Description |\n|---|---|\n{rows}") }
 }
 
-fn section(command: &Command, parent: &str) -> String {
+fn section(command: &Command, parent: &str, common: &BTreeMap<String, String>) -> String {
     let name = format!("{parent} {}", command.get_name());
     let about = command.get_about().unwrap_or_else(|| panic!("{name} has no help text"));
     let mut text = format!("\n{} {name}\n\n{about}.\n", if parent == "floe" { "##" } else { "###" });
     text.extend(command.get_visible_aliases().map(|alias| format!("\nAlias: `{parent} {alias}`.\n")));
-    if !command.has_subcommands() {
-        text +=
-            &format!("\n```text\n{}\n```\n", command.clone().render_usage().to_string().trim_start_matches("Usage: ").replace("--", "-"));
+    let args = command.get_arguments().filter(is_listed).filter(|arg| !arg.is_global_set());
+    let (shared, own): (Vec<_>, Vec<_>) = args.partition(|arg| common.get(&syntax(arg)) == Some(&row(arg)));
+    let usage = command.clone().render_usage().to_string().replace(" [OPTIONS]", "").replace("--", "-");
+    let usage = usage.trim_start_matches("Usage: ");
+    if !command.has_subcommands() && usage != name {
+        text.extend(usage.lines().map(|line| format!("\n    {}\n", line.trim())));
     }
-    text += &table(command.get_arguments().filter(|arg| !arg.is_global_set()));
+    text += &table(own.into_iter());
+    if !shared.is_empty() {
+        text += &format!("\n[Common flags](#common-flags): `{}`.\n", shared.into_iter().map(syntax).collect::<Vec<_>>().join("`, `"));
+    }
     text.extend(command.get_after_help().map(|more| format!("\n{more}\n")));
-    text.extend(command.get_subcommands().map(|sub| section(sub, &name)));
+    text.extend(command.get_subcommands().map(|sub| section(sub, &name, common)));
     text
 }
 
@@ -60,11 +87,14 @@ fn section(command: &Command, parent: &str) -> String {
 fn page_is_current() {
     let mut root = Cli::command();
     root.build();
-    let mut text = format!("{INTRO}\n| Command | Description |\n|---|---|\n");
-    text.extend(root.get_subcommands().map(|c| format!("| [`floe {0}`](#floe-{0}) | {1} |\n", c.get_name(), c.get_about().unwrap())));
+    let common = common_rows(&root);
+    let links: Vec<_> = root.get_subcommands().map(|command| format!("[`{0}`](#floe-{0})", command.get_name())).collect();
+    let mut text = format!("{INTRO}\nCommands: {}.\n", links.join(", "));
     text += &format!("\n## Global flags\n{}", table(root.get_arguments().filter(|arg| arg.is_global_set())));
+    text += "\n## Common flags\n\nA command accepts those that it lists.\n\n| Flag | Description |\n|---|---|\n";
+    text.extend(common.values().cloned());
     text += "\n## Shortcuts\n\n| Shortcut | Command |\n|---|---|\n";
     text.extend(ALIASES.iter().map(|(short, long)| format!("| `floe {short}` | `floe {}` |\n", long.join(" "))));
-    text.extend(root.get_subcommands().map(|command| section(command, "floe")));
+    text.extend(root.get_subcommands().map(|command| section(command, "floe", &common)));
     super::assert_page_is_current("cli", &text);
 }
