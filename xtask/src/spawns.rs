@@ -15,6 +15,7 @@ const BARE: &[(&str, usize)] = &[
     ("consensus/src/raft_call.rs", 1),
     ("images/src/pull.rs", 1),
     ("images/src/pull_task.rs", 1),
+    ("images/src/unpack.rs", 2),
     ("network/src/inventory.rs", 1),
     ("restic/src/process.rs", 2),
     ("rpc/src/channels.rs", 4),
