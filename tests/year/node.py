@@ -21,7 +21,7 @@ GO_PROGRAMS = ["caddy", "pebble", "restic"]
 X509_V_FLAG_NO_CHECK_TIME = 0x200000
 
 
-def install(floe: Path, days: int) -> None:
+def install(floe: Path, days: int, certificate_days: int) -> None:
     work = Path.cwd()
     sh("chmod 755 .; mkdir bin caddy tmp apps")
     shutil.copy(floe, "bin/floe")
@@ -30,6 +30,8 @@ def install(floe: Path, days: int) -> None:
     clock.install(days)
     repository.create()
     ingress = {"directory": f"{work}/caddy", "acme_directory": "https://127.0.0.1:14000/dir", "acme_ca_file": f"{work}/acme.pem"}
+    # Without one, Caddy may take the name of a half-created account, "default", for the address.
+    ingress["email"] = "year@example.com"
     pebble = {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000", "httpPort": 80, "tlsPort": 443}
     files = {
         "agent.json": {
@@ -41,7 +43,7 @@ def install(floe: Path, days: int) -> None:
             "client": {"enabled": True, "advertise_ip": ADDRESS, "cgroup_parent": f"{work.name}.slice", "ingress": ingress},
         },
         "caddy/start.json": {"admin": {"listen": "unix/admin.sock", "origins": ["floe"]}},
-        "pebble.json": {"pebble": pebble | {"certificate": "acme.pem", "privateKey": "acme.key", "certificateValidityPeriod": 90 * clock.DAY}},
+        "pebble.json": {"pebble": pebble | {"certificate": "acme.pem", "privateKey": "acme.key", "certificateValidityPeriod": certificate_days * clock.DAY}},
     }
     for name, content in files.items():
         Path(name).write_text(json.dumps(content))
@@ -72,14 +74,14 @@ def api(path: str) -> Any:
         return json.load(response)
 
 
-def visit(host: str) -> str:
-    """Returns a site's page. Its certificate must be valid in simulated time."""
+def visit(host: str, valid_days: int = 0) -> str:
+    """Returns a site's page. Its certificate must be valid in simulated time, and for that many more days."""
     context = ssl.create_default_context(cafile="roots.pem")
     context.verify_flags |= X509_V_FLAG_NO_CHECK_TIME
     with context.wrap_socket(socket.create_connection((ADDRESS, 443), 10), server_hostname=host) as stream:
         expiry = str((stream.getpeercert() or {})["notAfter"])
-        if ssl.cert_time_to_seconds(expiry) < clock.now():
-            raise Failure(f"the certificate of {host} expired on {expiry}")
+        if ssl.cert_time_to_seconds(expiry) < clock.now() + valid_days * clock.DAY:
+            raise Failure(f"the certificate of {host} is valid only until {expiry}")
         connection = http.client.HTTPConnection(host)
         connection.sock = stream
         connection.request("GET", "/cgi-bin/page")
