@@ -32,7 +32,7 @@ const PACKAGES: &str = r#"
       args = [ "-c" script ];
       PATH = "/usr/bin:/bin";
     };
-    words = build "words" "echo hello from nix > $out";
+    words = build "words" "echo hello from nix > $out # TEST";
   in
   build "greet-1.0" ''
     mkdir -p $out/bin $out/etc/ssl/certs
@@ -43,6 +43,11 @@ const PACKAGES: &str = r#"
     echo authorities > $out/etc/ssl/certs/ca-bundle.crt
   ''
 "#;
+
+/// Each test has its own store paths, because Nix's garbage collector keeps those that any process of the machine uses.
+fn expression(world: &World) -> String {
+    PACKAGES.replace("TEST", &world.dir().display().to_string())
+}
 
 /// Debian's Nix, and a binary cache that holds the only copy of the test packages.
 pub(crate) struct Nix<'w> {
@@ -73,7 +78,7 @@ impl<'w> Nix<'w> {
         let mut nix = Self { world, install_dir, greet: String::new(), key: String::new() };
         let secret = world.file("key", nix.run("nix", &["key", "generate-secret", "--key-name", "test"]));
         nix.key = nix.run("sh", &["-c", &format!("nix key convert-secret-to-public < {}", secret.display())]);
-        let derivation = nix.run("nix-instantiate", &["-E", &format!("({PACKAGES}) builtins.currentSystem")]);
+        let derivation = nix.run("nix-instantiate", &["-E", &format!("({}) builtins.currentSystem", expression(world))]);
         nix.greet = nix.run("nix-store", &["--realise", &derivation]);
         let cache = format!("file://{}/cache?compression=none&secret-key={}", world.dir().display(), secret.display());
         nix.run("nix", &["copy", "--to", &cache, &nix.greet]);
@@ -259,7 +264,7 @@ fn flake_is_evaluated_unprivileged_and_once_per_allocation() {
         let _daemon = Daemon::start(nix);
         let system = format!("{}-linux", std::env::consts::ARCH);
         let flake = |greeting: &str| {
-            let package = format!("({}) \"{system}\"", PACKAGES.replace("hello from nix", greeting));
+            let package = format!("({}) \"{system}\"", expression(nix.world).replace("hello from nix", greeting));
             world.file("flake/flake.nix", format!("{{ outputs = _: {{ packages.{system}.greet = {package}; }}; }}"))
         };
         let source = format!("path:{}#greet", flake("hello from a flake").parent().unwrap().display());
@@ -290,7 +295,7 @@ fn allocations_of_a_job_share_one_download_of_its_flake() {
         let _daemon = Daemon::start(nix);
         let system = format!("{}-linux", std::env::consts::ARCH);
         let publish = |greeting: &str| {
-            let package = format!("({}) \"{system}\"", PACKAGES.replace("hello from nix", greeting));
+            let package = format!("({}) \"{system}\"", expression(nix.world).replace("hello from nix", greeting));
             world.file("flake/flake.nix", format!("{{ outputs = _: {{ packages.{system}.greet = {package}; }}; }}"));
             server.put("/flake.tar.gz", Command::new("tar").args(["czf", "-", "flake"]).current_dir(world.dir()).output().unwrap().stdout);
         };
@@ -353,7 +358,7 @@ fn package_is_fetched_from_another_node() {
         first.api().wait_output(&alloc, "t", "hello from nix");
 
         // Locally built paths are unsigned.
-        let expression = format!("({}) builtins.currentSystem", PACKAGES.replace("hello from nix", "built here"));
+        let expression = format!("({}) builtins.currentSystem", expression(nix.world).replace("hello from nix", "built here"));
         let built = nix.run("nix-store", &["--realise", &nix.run("nix-instantiate", &["-E", &expression])]);
         let refused = driver_failure(&first, &on_second("built", &built));
         assert!(refused.contains("is not signed by a key that this node trusts"), "{refused}");
