@@ -170,9 +170,11 @@ impl Api {
 
     /// Stops all jobs in all namespaces and waits until all allocations are terminal.
     pub(crate) fn stop_all_jobs(&self) {
-        for job in self.get("/v1/jobs?namespace=*").as_array().unwrap() {
+        // The servers may be holding an election.
+        for job in crate::world::eventually("the jobs are listed", || self.try_get("/v1/jobs?namespace=*")).as_array().unwrap() {
             let id = text(&job["ID"]).replace('/', "%2F");
-            self.delete(&format!("/v1/job/{id}?namespace={}", text(&job["Namespace"])));
+            let stop = Request::new("DELETE", &format!("/v1/job/{id}?namespace={}", text(&job["Namespace"])));
+            crate::world::eventually(&format!("job {id} is stopped"), || (self.send(stop.clone()).status() == 200).then_some(()));
         }
         self.wait_stopped("/v1/allocations?namespace=*");
     }
