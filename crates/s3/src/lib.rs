@@ -17,6 +17,7 @@
 
 mod calls;
 mod config;
+mod content;
 mod credentials;
 mod encryption;
 mod error;
@@ -27,6 +28,7 @@ mod upload;
 mod xml;
 
 pub use config::{Config, ConfigError, Endpoint, Tuning};
+pub use content::Content;
 pub use credentials::CredentialFiles;
 pub use error::{Reason, S3Error};
 pub use sign::signed_get;

@@ -2,15 +2,14 @@
 
 use crate::{
     config::Config,
+    content::{Content, Parts},
     encryption::CustomerKey,
     error::{Reason, S3Error},
     sign::Call,
     transport::{Response, Transport},
-    upload::sha256,
     xml,
 };
 use aws_credential_types::Credentials;
-use bytes::Bytes;
 use hyper::Method;
 
 /// Maximum number of keys read per listing.
@@ -107,24 +106,25 @@ impl Store {
         Err(list_error(Reason::TooManyKeys(objects.len())))
     }
 
-    /// Uploads an object, in parts if it is large, and verifies that the store has it. `bytes` are not copied.
+    /// Uploads an object, in parts if it is large, and verifies that the store has it.
     ///
     /// # Errors
     /// If the object was not stored completely. A partial object is removed, but a complete one written concurrently by another client
     /// stays.
-    pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), S3Error> {
+    pub async fn put(&self, name: &str, content: impl Into<Content>) -> Result<(), S3Error> {
         let key = self.key(name);
-        let digest = sha256(bytes.clone()).await;
-        let meta = vec![(META_BYTES, bytes.len().to_string()), (META_SHA256, digest.clone())];
-        let result = match bytes.len() > self.config.tuning.multipart_threshold {
-            true => self.put_multipart(&key, &bytes, meta).await,
-            false => {
-                let put = Call::new("put", Method::PUT, &key);
-                self.call(&Call { headers: meta, body: bytes.clone(), sha256: digest.clone(), ..put }).await.map(drop)
-            }
+        let content = content.into();
+        let size = content.size;
+        let digest = hex::encode(content.sha256);
+        let meta = vec![(META_BYTES, size.to_string()), (META_SHA256, digest.clone())];
+        let result = if size > self.config.tuning.multipart_threshold as u64 {
+            self.put_multipart(&key, Parts::new(content), meta).await
+        } else {
+            let (body, _) = Parts::new(content).split(usize::MAX).await.map_err(|reason| self.call_error("put", &key, reason))?;
+            self.call(&Call { headers: meta, body, sha256: digest.clone(), ..Call::new("put", Method::PUT, &key) }).await.map(drop)
         };
         match result {
-            Ok(()) => self.verify(&key, bytes.len(), &digest).await,
+            Ok(()) => self.verify(&key, size, &digest).await,
             Err(error) => {
                 // Remove any partial object, because a failed request may still have taken effect.
                 let _ = self.remove_if_partial(name).await;
@@ -134,7 +134,7 @@ impl Store {
     }
 
     /// Checks that the stored size and SHA-256 metadata match the upload.
-    async fn verify(&self, key: &str, bytes: usize, sha256: &str) -> Result<(), S3Error> {
+    async fn verify(&self, key: &str, bytes: u64, sha256: &str) -> Result<(), S3Error> {
         let head = self.head(key).await?;
         if head.bytes == bytes.to_string() && head.meta_sha256 == sha256 {
             return Ok(());

@@ -2,6 +2,7 @@
 //! parts of incomplete uploads.
 
 use crate::{
+    content::Parts,
     error::{Reason, S3Error},
     sign::Call,
     store::{META_SHA256, Store, Upload},
@@ -15,18 +16,18 @@ use sha2::{Digest, Sha256};
 const MAX_UPLOADS: usize = 1000;
 
 /// The hex SHA-256 of `bytes`, computed on a blocking thread.
-pub(crate) async fn sha256(bytes: Bytes) -> String {
+async fn sha256(bytes: Bytes) -> String {
     let digest = move || hex::encode(Sha256::digest(&bytes));
     tokio::task::spawn_blocking(digest).await.unwrap_or_default()
 }
 
 impl Store {
     /// Stores an object with a multipart upload.
-    pub(crate) async fn put_multipart(&self, key: &str, bytes: &Bytes, meta: Vec<(&'static str, String)>) -> Result<(), S3Error> {
+    pub(crate) async fn put_multipart(&self, key: &str, parts: Parts, meta: Vec<(&'static str, String)>) -> Result<(), S3Error> {
         let object_sha256 = meta.iter().find(|(name, _)| *name == META_SHA256).map(|(_, digest)| digest.clone()).unwrap_or_default();
         let initiate = Call { headers: meta, ..Call::new("start the upload of", Method::POST, key).with_query("uploads", "") };
         let id = xml::upload_id(&self.call(&initiate).await?.body).map_err(|reason| self.call_error("start the upload of", key, reason))?;
-        let result = match self.send_parts(key, &id, bytes).await {
+        let result = match self.send_parts(key, &id, parts).await {
             Ok(etags) => self.complete(key, &id, &etags, &object_sha256).await,
             Err(error) => Err(error),
         };
@@ -40,11 +41,13 @@ impl Store {
     }
 
     /// Uploads all parts in sequence and returns their ETags.
-    async fn send_parts(&self, key: &str, id: &str, bytes: &Bytes) -> Result<Vec<String>, S3Error> {
+    async fn send_parts(&self, key: &str, id: &str, mut parts: Parts) -> Result<Vec<String>, S3Error> {
         let size = self.config.tuning.part_bytes.max(1);
         let mut etags = Vec::new();
-        for (start, number) in (0..bytes.len()).step_by(size).zip(1u32..) {
-            let part = bytes.slice(start..bytes.len().min(start + size));
+        while !parts.is_empty() {
+            let (part, rest) = parts.split(size).await.map_err(|reason| self.call_error("put a part of", key, reason))?;
+            parts = rest;
+            let number = etags.len() + 1;
             let call = Call::new("put a part of", Method::PUT, key).with_query("partNumber", number.to_string()).with_query("uploadId", id);
             let call = Call { sha256: sha256(part.clone()).await, body: part, ..call };
             let etag = self.call(&call).await?.header("etag").to_owned();

@@ -246,3 +246,17 @@ async fn only_configured_ca_is_trusted() {
         Err(error) => assert!(error.to_string().contains("the system's certificates"), "{error}"),
     }
 }
+
+#[tokio::test]
+async fn content_that_is_short_or_damaged_is_not_stored() {
+    let fixture = new_fixture();
+    for length in [10, 2000] {
+        for (read, expected) in [(bytes(length - 1), "read the content"), (vec![0; length].into(), "does not match its digest")] {
+            let content = floe_s3::Content { reader: Box::new(std::io::Cursor::new(read)), ..bytes(length).into() };
+            let error = fixture.store.put("a", content).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+            assert_eq!(fixture.stored("a"), None);
+            assert!(fixture.store.incomplete_uploads("").await.unwrap().is_empty());
+        }
+    }
+}

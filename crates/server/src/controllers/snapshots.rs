@@ -12,7 +12,6 @@ use crate::core::{
         target::{BackupScope, Target, TargetError},
     },
 };
-use bytes::Bytes;
 use floe_control::{
     apps::migrations,
     snapshots::{Backup, Schedule},
@@ -156,9 +155,9 @@ impl SnapshotAgent {
             let is_pruned = self.schedule.to_prune(&retained, now).is_empty();
             return Ok(if is_pruned { retained } else { target.prune(scope, now).await? });
         }
-        let backup = save(&self.server, false, floe_state::archive::encode).await?;
-        let (name, size) = (self.schedule.name(&scope.cluster, now, backup.index), backup.archive.len() as u64);
-        target.store(&name, Bytes::from(backup.archive)).await?;
+        let backup = save(&self.server, false, Ok).await?;
+        let size = backup.archive.size;
+        target.store(&self.schedule.name(&scope.cluster, now, backup.index), backup.archive).await?;
         self.record_saved(size);
         Ok(target.prune(scope, now).await?)
     }

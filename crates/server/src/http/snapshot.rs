@@ -15,17 +15,10 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_api::{DIGEST_HEADER, recovery::RecoveryRequest, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
-use floe_state::{
-    State,
-    archive::{ArchiveError, MAX_ARCHIVE_BYTES, Origin, Spooled},
-};
-use std::{io::Read, path::Path, time::Duration};
-use tempfile::{SpooledTempFile, spooled_tempfile_in};
+use floe_s3::Content;
+use floe_state::{State, archive::Spooled};
+use std::{io::Read, time::Duration};
 
-/// A larger archive waits for its download in a temporary file.
-const MAX_UNSPOOLED_BYTES: usize = 32 << 20;
-/// With less free space, archives stay in memory, so that they cannot fill the disk of the Raft log.
-const MIN_FREE_BYTES: u64 = 4 * MAX_ARCHIVE_BYTES as u64;
 const CHUNK_BYTES: usize = 1 << 20;
 /// How long a restore response waits for the snapshot's root keys to be decrypted.
 const DECRYPT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,16 +42,11 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
 /// Returns the state as an archive: with every acknowledged write, or from this server's local state if the query has `stale`.
 pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_stale = ctx.query.flag("stale").map_err(Failure::bad)?;
-    let server = ctx.server()?;
-    let dir = server.consensus().data_dir().path().to_owned();
-    let saved = backup::save(server, is_stale, move |state, origin| {
-        let mut archive = encode(state, origin, &dir, MAX_UNSPOOLED_BYTES)?;
-        Ok((archive.size(), archive.sha256()?, archive.into_reader()?))
-    });
-    let Backup { archive: (size, sha256, mut file), index, .. } = saved.await.map_err(save_failure)?;
+    let Backup { archive, index } = backup::save(ctx.server()?, is_stale, Spooled::wrap).await.map_err(save_failure)?;
+    let Content { size, sha256, mut reader } = archive;
     let chunks = std::iter::from_fn(move || {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        let read = super::page::run_blocking(|| (&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk));
+        let read = super::page::run_blocking(|| (&mut reader).take(CHUNK_BYTES as u64).read_to_end(&mut chunk));
         read.map(|length| (length > 0).then_some(chunk)).transpose()
     });
     let digest = format!("sha-256={}", STANDARD.encode(sha256));
@@ -71,18 +59,6 @@ pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {
     headers.insert(HeaderName::from_static(DIGEST_HEADER), digest);
     ctx.meta(index)?.write(headers);
     Ok(Reply::Raw(response))
-}
-
-/// Uses a file in `dir` beyond `max_memory`, if that works. A server with a bad disk needs its snapshot most.
-fn encode(state: &State, origin: Origin, dir: &Path, max_memory: usize) -> Result<Spooled<SpooledTempFile>, ArchiveError> {
-    let attempt = |origin, max_memory| Spooled::new(state, origin, spooled_tempfile_in(max_memory, dir))?.wrap();
-    if nix::sys::statvfs::statvfs(dir).is_ok_and(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) >= MIN_FREE_BYTES) {
-        match attempt(origin.clone(), max_memory) {
-            Err(error @ ArchiveError::Spool(_)) => tracing::warn!(%error, "saving a snapshot from memory"),
-            result => return result,
-        }
-    }
-    attempt(origin, usize::MAX)
 }
 
 fn save_failure(error: SaveError) -> Failure {
@@ -165,22 +141,5 @@ fn restore_failure(error: RestoreError) -> Failure {
         RestoreError::Write(error) => error.into(),
         RestoreError::Read(_) | RestoreError::NoCluster | RestoreError::UnexpectedOutcome(_) => Failure::internal(error),
         RestoreError::Stopping => Failure::text(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    #[test]
-    fn an_archive_is_the_same_from_a_file_a_failing_disk_and_a_full_one() {
-        let (dir, not_a_dir, state) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap(), State::default());
-        for dir in [dir.path(), not_a_dir.path(), Path::new("/proc")] {
-            let mut bytes = Vec::new();
-            encode(&state, Origin::default(), dir, 1).unwrap().into_reader().unwrap().read_to_end(&mut bytes).unwrap();
-            assert_eq!(bytes, floe_state::archive::encode(&state, Origin::default()).unwrap());
-        }
-        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
     }
 }

@@ -142,8 +142,8 @@ fn minio_accepts_encrypted_uploads_under_object_lock_and_lists_abandoned_ones() 
             assert_eq!(abandoned.iter().map(|upload| upload.name.as_str()).collect::<Vec<_>>(), ["a-1"]);
             store.abort_upload(&abandoned[0]).await.unwrap();
             assert_eq!(store.incomplete_uploads("a-").await.unwrap(), []);
-            store.put("large", vec![7; 6 << 20].into()).await.unwrap();
-            plain.put("plain", vec![7].into()).await.unwrap();
+            store.put("large", bytes::Bytes::from(vec![7; 6 << 20])).await.unwrap();
+            plain.put("plain", bytes::Bytes::from(vec![7])).await.unwrap();
             // Adding, changing or removing the SSE-C key must not cause existing objects to be deleted as partial.
             for (store, name) in [(&store, "plain"), (&rotated, "large"), (&plain, "large")] {
                 assert!(!store.remove_if_partial(name).await.unwrap());

@@ -51,10 +51,13 @@ pub(crate) fn list(dir: &Path, schedule: &Schedule, cluster_id: &str) -> Result<
 }
 
 /// Writes a backup atomically and durably, then reads it back and verifies it. Deletes the file if verification fails.
-pub(crate) fn store(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), DirError> {
+pub(crate) fn store(dir: &Path, name: &str, mut archive: impl io::Read) -> Result<(), DirError> {
     let (path, temporary) = (dir.join(name), dir.join(format!(".{name}.tmp")));
-    floe_os::write_atomic_via(&temporary, &path, bytes, 0o600, floe_os::Durability::SyncFile).map_err(io_error("write", &path))?;
-    let stored = floe_os::sync(dir).map_err(io_error("sync directory", dir)).and_then(|()| verify(&path, bytes));
+    // Streaming would save little, because the verification decodes the whole state.
+    let mut bytes = Vec::new();
+    archive.read_to_end(&mut bytes).map_err(io_error("read the archive for", &path))?;
+    floe_os::write_atomic_via(&temporary, &path, &bytes, 0o600, floe_os::Durability::SyncFile).map_err(io_error("write", &path))?;
+    let stored = floe_os::sync(dir).map_err(io_error("sync directory", dir)).and_then(|()| verify(&path, &bytes));
     stored.inspect_err(|_| drop(fs::remove_file(&path)))
 }
 
@@ -113,7 +116,7 @@ mod tests {
         assert!(list(&dir, &schedule, CLUSTER).unwrap().is_empty());
         let own: Vec<String> =
             (0..4).map(|n| schedule.name(CLUSTER, Timestamp(1_700_000_000_000_000_000).plus(Nanos::from_secs(n)), 5)).collect();
-        own.iter().for_each(|name| store(&dir, name, &backup()).unwrap());
+        own.iter().for_each(|name| store(&dir, name, backup().as_slice()).unwrap());
         assert_eq!(fs::metadata(dir.join(&own[0])).unwrap().permissions().mode() & 0o777, 0o600);
         let others = ["floe-other.snap", "notes.txt", ".x.tmp", &schedule.name("ffffffffffffffff", Timestamp(1), 1)].map(str::to_owned);
         others.iter().for_each(|name| fs::write(dir.join(name), "mine").unwrap());
@@ -128,10 +131,10 @@ mod tests {
     #[test]
     fn backup_that_fails_verification_is_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let error = store(dir.path(), "a.snap", b"rubbish").unwrap_err();
+        let error = store(dir.path(), "a.snap", b"rubbish".as_slice()).unwrap_err();
         assert!(matches!(error, DirError::Archive { .. }), "{error:?}");
         assert_eq!(names(dir.path()), Vec::<String>::new());
         let missing = dir.path().join("gone");
-        assert!(matches!(store(&missing, "a.snap", &backup()).unwrap_err(), DirError::Io { .. }));
+        assert!(matches!(store(&missing, "a.snap", backup().as_slice()).unwrap_err(), DirError::Io { .. }));
     }
 }

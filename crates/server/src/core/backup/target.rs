@@ -8,9 +8,9 @@
 
 use super::{bucket, dir, repository::ForeignRepository};
 use crate::core::{ServerError, uploads::StoreError};
-use bytes::Bytes;
 use floe_control::snapshots::{Backup, Schedule};
 use floe_model::Timestamp;
+use floe_s3::Content;
 use std::{fmt, path::PathBuf};
 
 /// A storage location for backups.
@@ -81,11 +81,11 @@ impl Target {
     }
 
     /// Stores a backup and verifies it.
-    pub(crate) async fn store(&self, name: &str, bytes: Bytes) -> Result<(), TargetError> {
+    pub(crate) async fn store(&self, name: &str, content: Content) -> Result<(), TargetError> {
         let name = name.to_owned();
         match self.clone() {
-            Target::Dir(path) => run_blocking(move || dir::store(&path, &name, &bytes)).await,
-            Target::Bucket(config) => Ok(open(*config).await?.put(&name, bytes).await?),
+            Target::Dir(path) => run_blocking(move || dir::store(&path, &name, content.reader)).await,
+            Target::Bucket(config) => Ok(open(*config).await?.put(&name, content).await?),
         }
     }
 

@@ -69,7 +69,7 @@ impl Fixture {
         for round in rounds {
             let Ok(backups) = self.target.list(&self.scope).await else { continue };
             self.assert_newest_complete(&backups);
-            if self.target.store(&self.name(round), Self::content(round)).await.is_ok()
+            if self.target.store(&self.name(round), Self::content(round).into()).await.is_ok()
                 && let Ok(backups) = self.target.prune(&self.scope, round_time(round)).await
             {
                 self.assert_newest_complete(&backups);
