@@ -2,7 +2,7 @@
 
 use crate::text::one_line;
 use floe_model::{
-    Job, Nanos,
+    Job, Nanos, Timestamp,
     problem::{ObjectType, Problem, Severity},
 };
 use floe_state::State;
@@ -192,6 +192,8 @@ pub struct Finding {
     pub problem: Problem,
     /// How long the problem must last before it is notified, if that is longer than the configured delay.
     pub grace: Nanos,
+    /// When the job was rolled back, if that is what the problem reports.
+    pub rollback_time: Option<Timestamp>,
 }
 
 impl Finding {
@@ -210,12 +212,12 @@ impl Finding {
             summary: one_line(summary),
             ..Problem::default()
         };
-        Self { problem, grace: Nanos::ZERO }
+        Self { problem, grace: Nanos::ZERO, rollback_time: None }
     }
 
     /// Repeats an open problem whose evidence has been garbage-collected.
     pub(crate) fn repeat(problem: &Problem) -> Self {
-        Self { problem: problem.clone(), grace: Nanos::ZERO }
+        Self { problem: problem.clone(), grace: Nanos::ZERO, rollback_time: None }
     }
 
     pub(crate) fn cause(mut self, line: impl Display) -> Self {

@@ -58,6 +58,7 @@ pub(crate) struct Tracked {
     pub(crate) due_in: Option<Nanos>,
     /// How long ago it ended.
     pub(crate) absent: Option<Nanos>,
+    pub(crate) is_rollback: bool,
 }
 
 impl Tracked {
@@ -125,7 +126,7 @@ fn fold_follow_ups(tracked: &mut [Tracked], now: Timestamp) {
     let down = of_kind(Kind::NodeDown).filter(|entry| entry.pending().is_some());
     let explained: BTreeSet<String> = down.map(|entry| entry.problem.node_name.clone()).filter(was_missed).collect();
     // A rollback changes what runs, so it is news even if its cause was notified.
-    for entry in tracked.iter_mut().filter(|entry| entry.is_due() && !crate::find::is_rollback(&entry.problem)) {
+    for entry in tracked.iter_mut().filter(|entry| entry.is_due() && !entry.is_rollback) {
         if explained.contains(&entry.problem.node_name) {
             continue;
         }

@@ -16,7 +16,7 @@ use crate::{
 };
 use floe_model::{
     JobKey, Nanos, Timestamp,
-    problem::{ObjectType, Problem, Severity},
+    problem::{Notified, ObjectType, Problem, Severity},
 };
 use floe_state::{State, Table, problems::ProblemUpdate};
 use std::collections::BTreeMap;
@@ -103,7 +103,7 @@ impl Tracker {
     }
 
     fn track_found(&mut self, state: &State, finding: Finding, policy: &Policy, (now, elapsed): (Timestamp, Nanos)) -> Option<Tracked> {
-        let Finding { problem, grace } = finding;
+        let Finding { problem, grace, rollback_time } = finding;
         let timers =
             self.timers.entry(problem.id.clone()).or_insert(Timers { first_found: now, absent: Some(Nanos::ZERO), ..Timers::default() });
         let elapsed = if timers.absent.take().is_some() { Nanos::ZERO } else { elapsed };
@@ -117,28 +117,34 @@ impl Tracker {
         if stored.is_none() && timers.streak < CONFIRM_TIME && timers.waited < wait {
             return None;
         }
-        let is_new_rollback = crate::find::is_rollback(&problem) && stored.is_some_and(|stored| stored.summary != problem.summary);
+        // A rollback by a leader whose clock was ahead must not be notified at every step.
+        let is_outdated = |notified: &Notified| rollback_time.is_some_and(|time| notified.time < time && time <= now);
         let problem = Problem {
             start_time: timers.first_found,
             end_time: None,
             silenced,
-            notified: stored.filter(|_| !is_new_rollback).and_then(|stored| stored.notified.clone()),
+            notified: stored.and_then(|stored| stored.notified.clone()).filter(|notified| !is_outdated(notified)),
             modify_index: stored.map_or(0, |stored| stored.modify_index),
             ..problem
         };
-        Some(Tracked { problem, due_in: (!silenced).then(|| Nanos(wait.0 - timers.waited.0)), absent: None })
+        Some(Tracked {
+            problem,
+            due_in: (!silenced).then(|| Nanos(wait.0 - timers.waited.0)),
+            absent: None,
+            is_rollback: rollback_time.is_some(),
+        })
     }
 
     fn track_absent(&self, state: &State, observed: &Observations, stored: &Problem, (now, absent): (Timestamp, Nanos)) -> Option<Tracked> {
         let mut problem = stored.clone();
         if absent < CONFIRM_TIME || self.age < WARM_UP {
-            return Some(Tracked { problem, due_in: None, absent: None });
+            return Some(Tracked { problem, due_in: None, absent: None, is_rollback: false });
         }
         stored.notified.as_ref()?;
         if problem.is_open() {
             (problem.end_time, problem.resolution) = (Some(now.plus(Nanos(-absent.0))), resolution(state, observed, stored).to_owned());
         }
-        Some(Tracked { problem, due_in: None, absent: Some(absent) })
+        Some(Tracked { problem, due_in: None, absent: Some(absent), is_rollback: false })
     }
 }
 

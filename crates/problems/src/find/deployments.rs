@@ -16,12 +16,6 @@ const REGION_GRACE: Nanos = Nanos::from_secs(30);
 /// A deployment is stuck after this long without a change, or after its progress deadline if that is longer.
 const STALL_TIME: Nanos = Nanos::from_mins(15);
 
-const ROLLED_BACK: &str = "failed and was rolled back";
-
-pub(crate) fn is_rollback(problem: &floe_model::problem::Problem) -> bool {
-    problem.kind == Kind::DeploymentFailed.name() && problem.summary.ends_with(ROLLED_BACK)
-}
-
 pub(super) fn check(state: &State, job: &Job, now: Timestamp) -> Option<Finding> {
     let key = job.key();
     let deployments = || state.deployments_of_job(&key).filter(|deployment| deployment.job_create_index == job.create_index);
@@ -44,8 +38,9 @@ pub(super) fn check(state: &State, job: &Job, now: Timestamp) -> Option<Finding>
             && floe_control::declarations::has_reverted(deployment)
             && now < Timestamp(deployment.modify_time).plus(ROLLBACK_SHOWN)
     })?;
-    let summary = format!("The deployment of job {:?} version {} {ROLLED_BACK}", job.id, rolled_back.job_version);
-    Some(failed(state, job, rolled_back, &summary).next("Run a corrected version.", job_command("job status", job)))
+    let summary = format!("The deployment of job {:?} version {} failed and was rolled back", job.id, rolled_back.job_version);
+    let finding = failed(state, job, rolled_back, &summary).next("Run a corrected version.", job_command("job status", job));
+    Some(Finding { rollback_time: Some(Timestamp(job.submit_time)), ..finding })
 }
 
 fn failed(state: &State, job: &Job, deployment: &Deployment, summary: &str) -> Finding {

@@ -31,7 +31,6 @@ mod volumes;
 
 pub use cluster::no_leader;
 pub use conditions::secret_unusable;
-pub(crate) use deployments::is_rollback;
 pub use regions::{LinkedRegion, Regions};
 pub use scaling::ScalingErrors;
 
