@@ -10,7 +10,7 @@ use floe_model::{
     AllocDesiredStatus, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL},
     service::{
-        Service,
+        PROVIDER_CONSUL, Service,
         connect::{inner_port, target_port},
     },
 };
@@ -30,6 +30,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long new connections may still arrive after the deregistration. Ingress caches a service's instances for 100 ms.
+/// Without a proxy or another instance to take the later ones, this wait would only lengthen the outage.
 const ROUTING_LAG: Duration = Duration::from_millis(150);
 
 /// Resolves when a task may be signalled, with the time that it waited.
@@ -113,12 +114,19 @@ impl Runner {
             (task.to_owned(), &group.task(task)?.services, DEREGISTERS_DETAIL),
         ];
         let (mut owners, mut ports) = (Vec::new(), Vec::new());
+        let mut routing_lag = Duration::ZERO;
         for (owner, services, _) in
             service_lists.into_iter().filter(|(_, services, detail)| !services.is_empty() && is_deregistering(detail))
         {
             owners.push(owner);
             let port = |service: &Service| target_port(&self.alloc, &service.name).or_else(|| inner_port(&self.alloc, &service.port_label));
             ports.extend(services.iter().filter_map(port));
+            let catalog = self.components.services.catalog.borrow();
+            let has_other_instance =
+                |name: &str| catalog.instances(&name.to_lowercase(), &self.alloc.namespace).any(|instance| instance.alloc != self.alloc.id);
+            if services.iter().any(|service| may_be_proxied(service) || service.name.contains("${") || has_other_instance(&service.name)) {
+                routing_lag = ROUTING_LAG;
+            }
         }
         // Skip the drain with older servers, which do not stream the service catalog.
         if owners.is_empty() || self.components.services.catalog.borrow().version().is_none() {
@@ -130,6 +138,7 @@ impl Runner {
             request,
             process.clone(),
             ports,
+            routing_lag,
         ));
         let started = Instant::now();
         let delay = wait.map(move |_| started.elapsed()).boxed().shared();
@@ -138,8 +147,14 @@ impl Runner {
     }
 }
 
+/// Whether a proxy may have cached the instance. Proxies other than ingress select services by their tags, or read Consul.
+fn may_be_proxied(service: &Service) -> bool {
+    let has_tags = !service.tags.is_empty() || !service.canary_tags.is_empty();
+    !service.hostnames.is_empty() || has_tags || service.connect.is_some() || service.provider == PROVIDER_CONSUL
+}
+
 /// Waits until no node routes to the task, and then briefly for its open connections.
-async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<TaskProcess>, ports: Vec<u16>) {
+async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<TaskProcess>, ports: Vec<u16>, routing_lag: Duration) {
     let timeout = Duration::from_millis(WITHDRAWAL_WAIT_MS) + Duration::from_secs(1);
     match link.call::<bool>("wait for the withdrawal of services", WITHDRAWN, &request, timeout).await {
         Ok(true) => {}
@@ -147,7 +162,7 @@ async fn wait_until_drained(link: Link, request: AwaitWithdrawal, process: Arc<T
         Err(error) => tracing::warn!(alloc = %request.alloc, %error, "stopping a task without knowing whether its services are withdrawn"),
     }
     let deadline = Instant::now() + DRAIN_TIMEOUT;
-    tokio::time::sleep(ROUTING_LAG).await;
+    tokio::time::sleep(routing_lag).await;
     loop {
         let (process, ports) = (process.clone(), ports.clone());
         let is_busy = move || {
