@@ -43,11 +43,16 @@ impl Allocator {
         FREE_HEAPS.fetch_add(usize::from(!IS_EXCLUDED.get()), Relaxed);
     }
 
-    /// Returns free memory to the kernel. mimalloc does that by itself only while the process is busy.
+    /// Returns free memory to the kernel. By itself, mimalloc does that only while the process is busy, and glibc only at a heap's end.
     pub fn release_free_memory() {
         // It does nothing on a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
         mimalloc::collect(true);
+        // SAFETY: it has no preconditions, and locks each arena while it works on it.
+        #[cfg(target_env = "gnu")]
+        unsafe {
+            libc::malloc_trim(0);
+        }
     }
 }
 
