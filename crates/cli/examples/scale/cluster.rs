@@ -127,6 +127,22 @@ impl Server {
         Ok(())
     }
 
+    /// Adds a target for scheduled snapshots, and reloads the configuration.
+    pub(crate) fn schedule_snapshots(&self, to_repository: bool) -> anyhow::Result<()> {
+        let file = self.dir.join("agent.json");
+        let mut config: Value = serde_json::from_slice(&fs::read(&file)?)?;
+        if to_repository {
+            let password = self.dir.join("password");
+            fs::write(&password, "benchmark")?;
+            fs::set_permissions(&password, fs::Permissions::from_mode(0o600))?;
+            config["backup"] = json!({ "repository": self.dir.join("repository"), "password_file": password });
+        } else {
+            config["snapshot"] = json!({ "local_storage": { "path": self.dir.join("snapshots") } });
+        }
+        fs::write(file, config.to_string())?;
+        Ok(nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.pid().cast_signed()), nix::sys::signal::SIGHUP)?)
+    }
+
     /// Kills the server with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.earlier_cpu = self.cpu_time();

@@ -27,6 +27,10 @@ pub(crate) enum Event {
     Leader,
     /// Save a snapshot. With three servers, also make a follower catch up from one.
     Snapshot,
+    /// Save a scheduled snapshot to the backup repository, which needs restic.
+    Repository,
+    /// Save a scheduled snapshot to a directory.
+    Directory,
     /// A tenth of the nodes go silent at once.
     Loss,
     /// Roll out a new version of ten jobs.
@@ -40,6 +44,7 @@ impl Run {
             Event::List => self.download("list", "/v1/allocations").await,
             Event::Leader => self.kill_leader().await,
             Event::Snapshot => self.snapshot().await,
+            Event::Repository | Event::Directory => self.scheduled_snapshot(event == Event::Repository).await,
             Event::Loss => self.lose_nodes().await,
             Event::Update => self.update().await,
         }
@@ -66,6 +71,23 @@ impl Run {
         let bytes = Api::new(leader).download(path).await?;
         seconds_row(&format!("until the {name} is read"), start.elapsed());
         row("its size (MiB)", format!("{:.1}", usage::mib(bytes)));
+        row("growth of the leader's peak memory (MiB)", format!("{:.1}", server.memory_mib("VmHWM") - before));
+        Ok(())
+    }
+
+    async fn scheduled_snapshot(&self, to_repository: bool) -> anyhow::Result<()> {
+        let leader = self.cluster.leader().await;
+        let server = &self.cluster.servers[leader];
+        let saved = async || {
+            let targets = Api::new(leader).get("/v1/operator/snapshot/status").await?;
+            anyhow::Ok(targets.as_array().into_iter().flatten().filter(|target| target["Retained"] != 0).count())
+        };
+        let earlier = saved().await?;
+        let before = server.memory_mib("VmRSS");
+        let start = Instant::now();
+        server.schedule_snapshots(to_repository)?;
+        poll(100, async || saved().await.is_ok_and(|count| count > earlier)).await;
+        seconds_row("until the snapshot is saved", start.elapsed());
         row("growth of the leader's peak memory (MiB)", format!("{:.1}", server.memory_mib("VmHWM") - before));
         Ok(())
     }
@@ -107,7 +129,10 @@ impl Run {
             }
         };
         seconds_row("until a stopped follower needs a snapshot", start.elapsed());
+        usage::reset_peak(self.cluster.servers[leader].pid())?;
+        let before = self.cluster.servers[leader].memory_mib("VmRSS");
         self.catch_up(follower).await?;
+        row("growth of the sender's peak memory (MiB)", format!("{:.1}", self.cluster.servers[leader].memory_mib("VmHWM") - before));
         let sent = [snapshots, self.cluster.servers[leader].snapshots_after(killed_at)].concat();
         let has_received = self.cluster.servers[follower].snapshots_after(killed_at).iter().any(|index| sent.contains(index));
         ensure!(has_received, "the follower caught up from the log, not from a snapshot");
