@@ -79,7 +79,7 @@ release "\"$(command -v git) -C $top/site push origin main\""
 run 1 "$notify The branch changed$rest" 0
 release '"true"'
 commit site
-AT_APPLY="git -C $top/site push origin main" run 1 "$apply\|$notify The hosts were updated$rest" 0
+AT_APPLY="git -C $top/site push origin main" run 1 "$apply\|$notify The new flake.lock was applied$rest" 0
 
 AT_APPLY='exit 1' run 1 "$apply" 0
 AT_APPLY="kill -KILL \$\$" run 1 "$apply\|$notify floe cluster apply ended$rest" 0

@@ -69,7 +69,7 @@ floe cluster apply -unattended "$@" || {
   exit 1
 }
 
-failure="The hosts were updated, but the branch did not get the new flake.lock. Applying the old one would downgrade them."
+failure="The new flake.lock was applied, but the branch did not get it. Applying the old one can downgrade the hosts."
 cd "$checkout"
 if [ "$updated" != "$base" ]; then
   if [ -n "$remote" ]; then git push --quiet "$remote" "$updated:$branch"; else git merge --quiet --ff-only "$updated"; fi

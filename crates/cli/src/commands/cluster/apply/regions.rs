@@ -24,7 +24,7 @@ use std::{
 const OUTSIDE_LINK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(in crate::commands::cluster) fn command(args: &ApplyArgs, region: Option<&str>) -> anyhow::Result<ExitCode> {
-    let report = Reporter::new(args.json);
+    let report = Reporter::new(args);
     let projects = Project::open(&args.project.path, region).inspect_err(|error| report.error(error))?;
     let result = apply_all(args, &projects, &report).inspect_err(|error| report.error(error));
     if args.unattended

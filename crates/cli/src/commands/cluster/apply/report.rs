@@ -18,6 +18,7 @@ pub(super) type Disks<'a> = BTreeMap<&'a str, Vec<DiskReport>>;
 
 pub(super) struct Reporter {
     is_json: bool,
+    skips_hosts: bool,
     /// The current step's spinner and its last waiting message.
     current: RefCell<Option<(Progress, String)>>,
     /// The steps that have succeeded.
@@ -25,8 +26,8 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(is_json: bool) -> Self {
-        Self { is_json, current: RefCell::default(), done: RefCell::default() }
+    pub(super) fn new(args: &super::ApplyArgs) -> Self {
+        Self { is_json: args.json, skips_hosts: !args.skip.is_empty(), current: RefCell::default(), done: RefCell::default() }
     }
 
     /// Prints an event. Write errors are ignored so that a closed stdout does not abort the deployment.
@@ -55,6 +56,7 @@ impl Reporter {
                 .push(json!({ "Name": name, "Generation": facts.generation, "System": state, "Target": target, "RebootRequired": reboot }));
         }
         let title = match (steps.is_empty(), is_first_start) {
+            (true, _) if self.skips_hosts => "Skipped hosts were not compared. The rest matches the inventory: there is nothing to do",
             (true, _) => "The cluster matches the inventory: there is nothing to do",
             (false, true) => "Plan for a new cluster:",
             _ if matches!(steps, [Step::Repair { .. }, ..]) => {
