@@ -17,7 +17,7 @@ export function DeclaredNotice({ job }: { job: Job }): VNode | null {
   if (!owner) return null;
   return (
     <Notice tone="warn">
-      <strong>This job is declared by “{owner}”</strong>, in Nix or in a reconciled directory. The next switch or reconcile overwrites
+      <strong>This job is declared by “{owner}”</strong>, in Nix or in a reconciled directory. The next apply or reconcile overwrites
       changes made here. To keep a change, edit the declaration.
     </Notice>
   );
