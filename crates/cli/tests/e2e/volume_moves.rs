@@ -298,8 +298,11 @@ mod slow {
         world(|world| {
             let server = world.agent("s1").server_only().start();
             let (source, from) = start_client(world, &server, "n1");
-            let fill = "import os\nwith open('large', 'wb') as file:\n    for _ in range(2048): file.write(os.urandom(1 << 20))";
-            python(world, &from, fill);
+            let fill = "import os\nwith open('large', 'ab') as file:\n    for _ in range(128): file.write(os.urandom(1 << 20))";
+            // In parts, because a busy disk does not take 2 GiB within a command's timeout.
+            for _ in 0..16 {
+                python(world, &from, fill);
+            }
             // The task waits while the test changes the file.
             let job = writer_with_stop("data", ": >/data/stopping; until test -e /data/changed; do sleep 0.02; done")
                 .task(|t| t["KillTimeout"] = json!(crate::job::seconds(30)));

@@ -186,8 +186,8 @@ volumes: { d: }"#,
             site.exec("p-web", "echo later >> /d/rows");
             site.sh("p", "floe volume restore -yes p_d p_path.up").ok();
             assert_eq!(site.exec("p-web", "cat /d/rows"), "row\n");
-            let problems = site.agent.api().get("/v1/problems").to_string();
-            assert!(!problems.contains("-down"), "{problems}");
+            // The restore's own outage stays listed for a few seconds.
+            site.agent.api().wait("nothing is down", "/v1/problems", |problems| (!problems.to_string().contains("-down")).then_some(()));
 
             let _second = world.agent("n2").client_of(&site.agent).start();
             let command = "floe volume move p_d p_path.up p_worker_kept.0 p_worker_kept.1 n2";

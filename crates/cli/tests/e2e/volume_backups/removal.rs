@@ -15,7 +15,7 @@ operation=$1
 shift
 case $operation in
   probe) printf '\n@@ %s\n%b\n' installed yes joined yes current.path "$SYSTEM" default.path "$SYSTEM" booted.parts '-\n-\n-' digests none ;;
-  hardware) printf '\n@@ %s\n%s\n' installed yes joined server architecture x86_64 ;;
+  hardware) printf '\n@@ %s\n%b\n' installed yes joined server memory 'MemTotal: 4000000 kB\nMemAvailable: 3000000 kB' architecture x86_64 ;;
   lock) echo locked && exec cat >/dev/null ;;
   request)
     for argument; do
