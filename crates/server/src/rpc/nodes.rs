@@ -93,8 +93,12 @@ pub(super) async fn rolling_permit(
     Ok(encode(&permit)?.into_response())
 }
 
+/// Half of a node's timeout. With a longer queue, every report would be committed after its node has given up, and be sent again.
+const MAX_REPORT_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+
 pub(super) async fn report(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extension<Caller>, body: Bytes) -> Result<Response, Failure> {
-    let reserved = ctx.server.reports().reserve(body.len()).await;
+    let reserved = tokio::time::timeout(MAX_REPORT_WAIT, ctx.server.reports().reserve(body.len())).await;
+    let reserved = reserved.map_err(|_| unavailable("too many reports are waiting"))?;
     let report: Report = decode(&body)?;
     drop(body);
     authorize_node(&caller, &report.node_id)?;
