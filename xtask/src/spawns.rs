@@ -32,6 +32,7 @@ const BARE: &[(&str, usize)] = &[
     ("server/src/http/regions/listener.rs", 1),
     ("server/src/http/socket.rs", 1),
     ("server/src/http/volumes.rs", 1),
+    ("server/src/rpc/pace.rs", 1),
     ("server/src/serve.rs", 1),
 ];
 

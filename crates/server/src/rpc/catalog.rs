@@ -1,6 +1,11 @@
 //! Streams the service catalog to a node.
 
-use super::{Failure, REMOVED, RpcCtx, decode, nodes::authorize_node, pace::Pacer, unavailable};
+use super::{
+    Failure, REMOVED, RpcCtx, decode,
+    nodes::authorize_node,
+    pace::{Pacer, with_keepalives},
+    unavailable,
+};
 use crate::core::{Server, agent_services};
 use axum::{
     Extension,
@@ -71,7 +76,7 @@ pub(super) async fn watch(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extens
     let feed = ServiceFeed::new(node_id.clone(), known);
     let stream = Stream { server, streams: ctx.catalog, changes, node: node_id, index, feed, agents: None, unsent: VecDeque::new() };
     let frames = futures::stream::try_unfold(stream, |mut s| async move { Ok::<_, io::Error>(s.next().await?.map(|frame| (frame, s))) });
-    Ok(Body::from_stream(frames).into_response())
+    Ok(Body::from_stream(with_keepalives(frames)).into_response())
 }
 
 struct Stream {

@@ -5,7 +5,12 @@ mod feed;
 #[cfg(test)]
 mod tests;
 
-use super::{Failure, REMOVED, RpcCtx, decode, nodes::authorize_node, pace::Pacer, unavailable};
+use super::{
+    Failure, REMOVED, RpcCtx, decode,
+    nodes::authorize_node,
+    pace::{Pacer, with_keepalives},
+    unavailable,
+};
 use crate::core::{Server, nodes::SentAllocs};
 use axum::{
     Extension,
@@ -59,7 +64,7 @@ pub(super) async fn watch(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extens
     let inbox = streams.feed.subscribe(node.clone());
     let stream = Stream { server, streams, inbox, node, sent, is_complete: false, incremental };
     let chunks = futures::stream::try_unfold(stream, |mut s| async move { Ok::<_, io::Error>(s.next().await?.map(|chunk| (chunk, s))) });
-    Ok((cluster, Body::from_stream(chunks)).into_response())
+    Ok((cluster, Body::from_stream(with_keepalives(chunks))).into_response())
 }
 
 struct Stream {

@@ -1,10 +1,13 @@
 //! Limits the updates that streams send to nodes. A stream that has to wait collects further changes, so a busy cluster sends fewer and
 //! larger updates, and its nodes respond with fewer requests.
 
+use bytes::Bytes;
+use floe_api::rpc::{self, KEEPALIVE_MS};
+use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
-use std::time::Duration;
+use std::{io, pin::pin, time::Duration};
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::{Semaphore, SemaphorePermit, mpsc},
     time::Instant,
 };
 
@@ -12,6 +15,8 @@ use tokio::{
 const BURST: u32 = 5_000;
 /// Waiting updates are released together at this interval, so that the responses share log entries.
 const STEP: Duration = Duration::from_millis(50);
+/// Longer than the interval of an idle stream's own keepalives.
+const MAX_SILENCE: Duration = Duration::from_millis(KEEPALIVE_MS + 1_000);
 
 /// The limits of one kind of stream.
 pub(super) struct Pacer {
@@ -51,9 +56,52 @@ impl Pacer {
     }
 }
 
+/// Adds keepalives while a stream waits for its turn. Otherwise its node would reconnect, and queue at the back again and again.
+/// Each item must consist of whole frames.
+pub(super) fn with_keepalives(items: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> impl Stream<Item = io::Result<Bytes>> {
+    let (sender, receiver) = mpsc::channel(1);
+    // In its own task, so that a node that stops reading cannot keep the turn.
+    tokio::spawn(async move {
+        let forward = async {
+            let mut items = pin!(items);
+            while let Ok(slot) = sender.reserve().await
+                && let Some(item) = items.next().await
+            {
+                slot.send(item);
+            }
+        };
+        tokio::select! {
+            () = forward => {}
+            () = sender.closed() => {}
+        }
+    });
+    futures::stream::unfold(receiver, |mut receiver| async move {
+        let received = tokio::time::timeout(MAX_SILENCE, receiver.recv()).await;
+        let item = received.unwrap_or_else(|_| Some(rpc::frame(&[]).map_err(io::Error::other)))?;
+        Some((item, receiver))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_waiting_stream_sends_keepalives_and_keeps_its_place() {
+        let pacer = std::sync::Arc::new(Pacer::new(1_000));
+        let turn = pacer.turn().await;
+        let shared = pacer.clone();
+        let mut stream = pin!(with_keepalives(futures::stream::once(async move {
+            drop(shared.turn().await);
+            Ok(Bytes::from("update"))
+        })));
+        assert_eq!(stream.next().await.and_then(Result::ok), rpc::frame(&[]).ok());
+        drop(turn);
+        // The stream has had its turn before this one, although nobody read from it.
+        let _turn = pacer.turn().await;
+        assert_eq!(stream.next().await.and_then(Result::ok), Some("update".into()));
+        assert!(stream.next().await.is_none());
+    }
 
     #[test]
     fn a_burst_is_free_and_later_updates_are_spread() {
