@@ -291,8 +291,16 @@ fn removal_preserves_quorum_and_indeterminate_writes_are_reported() {
             write_retrying(&first, &format!("still-{n}"));
             let current = leader(&servers, &first);
             let follower = if current.name() == first.name() { others[1] } else { &first };
+            let (input, mut pipe) = std::io::pipe().unwrap();
+            let mut command = world.command(&["job", "run", "-detach", "-address", &format!("http://{}", current.http()), "-"]);
+            command.stdin(input);
+            let running = std::thread::spawn(|| crate::command::run(command));
+            // More than the pipe holds, so that the CLI has started before the quorum is lost.
+            let padded = format!("{}\n#{}\n", std::fs::read_to_string(&file).unwrap(), " ".repeat(64 << 10));
+            std::io::Write::write_all(&mut pipe, padded.as_bytes()).unwrap();
             follower.signal(Signal::SIGSTOP);
-            let outcome = run(current);
+            drop(pipe);
+            let outcome = running.join().unwrap();
             follower.signal(Signal::SIGCONT);
             outcome
         });
