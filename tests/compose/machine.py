@@ -171,8 +171,12 @@ def start_registry() -> None:
     eventually(lambda: sh(f"curl -fsS http://{REGISTRY}/v2/"))
 
 
-def start_node() -> None:
+def start_caddy() -> None:
     spawn("caddy run --resume --config start.json", "caddy")
+
+
+def start_node() -> None:
+    start_caddy()
     spawn("floe agent -config agent.json")
     eventually(lambda: expect([node["Status"] for node in api("nodes")], ["ready"], "the node"))
 

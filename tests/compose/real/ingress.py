@@ -4,7 +4,7 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from machine import api, expect
+from machine import api, eventually, expect, sh, start_caddy
 
 from real.project import Floe, contains
 
@@ -24,6 +24,38 @@ def start_first() -> None:
     expect((set(pages), project.curl()), ({"one", "two"}, "two"), "the pages during and after the update")
     contains(deploy.result().partition("is successful")[0], "a new instance serves https://start-first.example.com")
     expect(re.findall(".*Connection refused.*", deploy.result()), [], "the complaints about a healthy start")
+
+
+def early_url() -> None:
+    """A deploy claims that a site serves only when it does."""
+
+    def claims(output: str) -> int:
+        return output.count("a new instance serves")
+
+    def is_ingress_down() -> bool:
+        return any(problem["Kind"] == "ingress-down" for problem in api("problems"))
+
+    project = Floe("early-url", "site")
+    project.edit("compose.yaml", "start-first", "stop-first")
+    expect(claims(project.up()), 1, "the claims for a healthy instance")
+    project.edit("Dockerfile", "sleep 2", "exit 1")
+    expect(claims(project.up(status=2)), 0, "the claims for a replacement that crashes")
+
+    unchecked = Floe("unchecked", "job")
+    unchecked.edit("job.nomad.hcl", "job-web", "unchecked-web")
+    unchecked.edit("job.nomad.hcl", "job.example.com", "unchecked.example.com")
+    expect(claims(unchecked.up()), 0, "the claims for a service without a check")
+
+    project.edit("Dockerfile", "exit 1", "sleep 1")
+    sh("curl -fsS --unix-socket caddy/admin.sock -X POST http://floe/stop")
+    try:
+        eventually(lambda: expect(is_ingress_down(), True, "ingress is down"), 180)
+        output = project.up()
+        expect(claims(output), 0, "the claims without Caddy")
+        contains(output, "the sites cannot be reached")
+    finally:
+        start_caddy()
+        eventually(lambda: expect(is_ingress_down(), False, "ingress is down"), 180)
 
 
 def own_proxy() -> None:

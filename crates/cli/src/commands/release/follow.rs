@@ -1,6 +1,6 @@
 //! Follows a release. The servers carry it out, so nothing here changes it.
 
-use super::{hint, summary};
+use super::{hint, sites, summary};
 use crate::{
     commands::{
         alloc::LiveOutput,
@@ -15,7 +15,6 @@ use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
     EvalStatus, JobId,
     release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
-    service::CheckStatus,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -181,27 +180,13 @@ impl<'a> Follower<'a> {
             ReleaseStatus::Successful => {
                 self.progress.done(&format!("release {number} is successful"));
                 release.urls.iter().for_each(|url| self.progress.println(url));
-                self.note_missing_certificates(&release).await;
+                sites::note_unreachable(client, &release).await;
             }
             ReleaseStatus::Failed => self.progress.failed(&format!("release {number} failed: {reason}")),
             ReleaseStatus::Cancelled => self.progress.failed(&format!("release {number} was cancelled")),
             ReleaseStatus::Superseded => self.progress.failed(&format!("release {number} was superseded: {reason}")),
         }
         Ok(release)
-    }
-
-    async fn note_missing_certificates(&mut self, release: &Release) {
-        if release.urls.is_empty() {
-            return;
-        }
-        let hosts = match self.client.call(endpoint::Hostnames, &[], &()).await {
-            Ok(hosts) => hosts.value,
-            Err(error) => return output::warning(&format!("cannot tell whether the sites have certificates: {error}")),
-        };
-        let waiting = hosts.iter().filter(|host| host.certificate.is_none() && release.job(host.job_id.as_str()).is_some());
-        for name in waiting.map(|host| &host.hostname).collect::<BTreeSet<_>>() {
-            output::note(&format!("{name} has no certificate yet. It gets one once the name leads to an ingress node; see floe problems"));
-        }
     }
 
     async fn report(&mut self, release: &Release) {
@@ -268,18 +253,7 @@ impl<'a> Follower<'a> {
 
     /// Prints the URLs that a new instance serves while the release still watches it.
     async fn announce(&mut self, release: &Release, job: &ReleaseJob) -> Result<(), ApiError> {
-        let mut instances = self.client.call(endpoint::JobServices(job.id.to_string()), &[], &()).await?.value;
-        instances.retain(|new| new.create_index > job.submit_index && new.health() == CheckStatus::Passing && !new.hostnames.is_empty());
-        if instances.is_empty() {
-            return Ok(());
-        }
-        let mut hosts = self.client.call(endpoint::Hostnames, &[], &()).await?.value;
-        hosts.retain(|host| host.certificate.is_some() && instances.iter().any(|new| new.hostnames.contains(&host.hostname)));
-        let is_served = |url: &&String| hosts.iter().any(|host| url.split('/').nth(2) == Some(host.hostname.as_str()));
-        // Another job may have the other paths of a host name.
-        let is_whole_site =
-            |url: &&String| release.urls.iter().filter(|other| other.split('/').nth(2) == url.split('/').nth(2)).count() == 1;
-        for url in release.urls.iter().filter(is_served).filter(is_whole_site) {
+        for url in sites::newly_served(self.client, release, job).await? {
             if !self.announced.insert(url.clone()) {
                 continue;
             }

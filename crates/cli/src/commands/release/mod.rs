@@ -1,6 +1,7 @@
 //! `floe releases` and `floe rollback`, and what `floe deploy` shares with them.
 
 mod follow;
+mod sites;
 mod summary;
 
 pub(super) use follow::{Detail, follow};
