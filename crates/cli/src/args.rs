@@ -593,7 +593,7 @@ pub(crate) enum OperatorCommand {
     /// Show or finalize an upgrade of the servers
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
-    /// Recover from permanent loss of quorum, or of all servers; run on a server whose agent is stopped
+    /// Recover from permanent loss of quorum, or of all servers; stop the agent first, except with -from-repository
     Recover(RecoverArgs),
     /// Let a damaged, removed or revoked machine rejoin: stop its tasks and move its identity and state aside, keeping host volumes
     #[command(hide = !cfg!(feature = "agent"))]
