@@ -23,7 +23,12 @@ pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos) -> anyhow
         scope::create_app(client, name, &Vec::new()).await?;
     }
     let app = super::read(&selected).await?;
-    ensure!(app.is_named && app.stage.is_empty(), "only an app that its file names has a namespace to which a token can be limited");
+    ensure!(
+        app.is_named,
+        "only a named app has a namespace to which a token can be limited. Set app in its job file, or x-floe.app in Compose, \
+         and move its data: see \"Naming an existing app\" in the manual"
+    );
+    ensure!(app.stage.is_empty(), "the token is for the app and all its stages, but {name:?} is a stage");
     let prefix = format!("{name}{STAGE_SEPARATOR}");
     let apps = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
     for namespace in client.call(endpoint::Namespaces, &[("prefix", prefix.clone())], &()).await?.value {

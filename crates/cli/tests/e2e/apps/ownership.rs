@@ -44,6 +44,7 @@ fn neither_a_stage_nor_another_repository_takes_from_a_project() {
         };
         let first = project("first");
         cluster.sh(&first, "floe deploy; floe job stop deploy-web").ok();
+        cluster.sh(&first, "floe app token").fails(1, &["x-floe.app"]);
         cluster.sh(&first, "floe deploy -stage qa").fails(1, &["would take port 8080"]);
         assert_eq!(cluster.sh(&first, "floe stage list").ok(), "");
         let second = project("second");
