@@ -16,8 +16,10 @@ use std::{
 pub(super) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// Runs a shell command (`$2`) in a new mount namespace, whose root is the machine's with `$1/nix` as /nix.
+/// The mount point is beside `$1`: removing it would take `rm` away from an SSH connection that is still cleaning up.
 const ENTER: &str = r#"
-root=$1/root
+root=$1.root
+mkdir -p "$root"
 mount -t tmpfs workstation "$root"
 mount --make-unbindable "$root"
 for entry in /*; do
@@ -49,7 +51,7 @@ impl<'a> Workstation<'a> {
     /// Creates the workstation with a copy of examples/app, whose nixpkgs is a stub. It knows the world's host as `n1.example.com`.
     pub(super) fn new(world: &'a World, nix: &'a str) -> Self {
         let home = world.dir().join("laptop");
-        for dir in ["root", "nix", "nixpkgs"] {
+        for dir in ["nix", "nixpkgs"] {
             fs::create_dir_all(home.join(dir)).unwrap();
         }
         for (source, target) in [("examples/app", "app"), ("nix/stub/lib", "nixpkgs/lib")] {
@@ -66,7 +68,7 @@ impl<'a> Workstation<'a> {
     /// Starts the host `builder`, which has its own /nix and also builds for `system`.
     pub(super) fn start_builder(&self, system: &str) -> Sshd<'a> {
         let home = self.home.join("builder");
-        for dir in ["root", "nix", "app"] {
+        for dir in ["nix", "app"] {
             fs::create_dir_all(home.join(dir)).unwrap();
         }
         let daemon = self.world.file("laptop/builder/bin/nix-daemon", "#!/bin/sh\nexec nix daemon \"$@\"\n");
