@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use table::Table;
+use table::{Table, Version};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,7 @@ pub struct Values {
     table: Arc<Mutex<Table>>,
     /// Incremented when a value changes, or the servers become unreachable or reachable.
     updates: watch::Sender<u64>,
-    /// Incremented when a new dependency is added.
+    /// Incremented when a dependency must be fetched.
     demand: watch::Sender<u64>,
 }
 
@@ -48,12 +48,15 @@ pub struct Reader {
     pub workload: Arc<Workload>,
     /// The allocation's modify index. A server that has not reached it may not know the allocation yet.
     pub index: u64,
+    /// The allocation's create index. The task must see every value that was written before it.
+    pub created: u64,
 }
 
 impl Reader {
     /// The reader for a task of `alloc`.
     pub fn of(alloc: &Allocation, task: &str) -> Reader {
-        Reader { alloc: alloc.id.clone(), workload: Arc::new(Workload::of(alloc, task)), index: alloc.alloc_modify_index }
+        let workload = Arc::new(Workload::of(alloc, task));
+        Reader { alloc: alloc.id.clone(), workload, index: alloc.alloc_modify_index, created: alloc.create_index }
     }
 }
 
@@ -180,8 +183,8 @@ pub struct Subscription {
     reader: Reader,
     id: u64,
     dependencies: BTreeSet<Dependency>,
-    /// The change counter of each dependency when it was last read.
-    seen: BTreeMap<Dependency, u64>,
+    /// The version of each dependency when it was last read.
+    seen: BTreeMap<Dependency, Version>,
 }
 
 impl Subscription {
@@ -197,9 +200,9 @@ impl Subscription {
         if dependencies == self.dependencies {
             return Ok(());
         }
-        let has_new = self.values.lock().subscribe(self.id, &self.reader, &dependencies)?;
+        let must_fetch = self.values.lock().subscribe(self.id, &self.reader, &dependencies)?;
         self.dependencies = dependencies;
-        if has_new {
+        if must_fetch {
             self.values.demand.send_modify(|n| *n += 1);
         }
         Ok(())

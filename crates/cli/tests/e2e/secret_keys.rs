@@ -99,6 +99,31 @@ fn a_missing_key_on_another_node_spares_a_system_job_and_is_reverted() {
 }
 
 #[test]
+fn a_rollout_gets_the_new_secret_although_a_template_has_cached_the_old_one() {
+    world(|world| {
+        let agent = signing_agent(world, "n1").start();
+        let api = agent.api();
+        api.put("/v1/var/nomad/jobs/s", &json!({ "Items": { "KEY": "0" } }));
+        let job = reading(service("s", SCRIPT), "nomad/jobs/s", "${secret.app.KEY}");
+        let source = "{{ with nomadVar \"nomad/jobs/s\" }}{{ .KEY }}{{ end }}";
+        let job = live_template(job, source, "local/key", |t| t["ChangeMode"] = json!("noop"));
+        // A canary overlaps with the old allocation, so the cached value never loses its last subscriber.
+        let job = job.set(|j| j["Update"]["Canary"] = json!(1)).set(|j| j["Update"]["AutoPromote"] = json!(true));
+        job_run(world, &job).ok();
+        let mut current = api.wait("the job runs", "/v1/job/s/allocations", |all| all.get(0).map(crate::api::id));
+        for version in 1..=3 {
+            world.floe(&["var", "set", "nomad/jobs/s", &format!("KEY={version}")]).ok();
+            api.wait_status(&current, "complete");
+            let newest = |all: &Value| all.as_array()?.iter().find(|alloc| alloc["JobVersion"] == version).map(crate::api::id);
+            current = api.wait("the new version runs", "/v1/job/s/allocations", newest);
+            assert_eq!(api.wait_output(&current, "t", "\n"), format!("key={version}\n"));
+            let events = messages(&api.alloc(&current), "Template");
+            assert!(events.iter().all(|event| !event.contains("does not run on this node")), "{events:?}");
+        }
+    });
+}
+
+#[test]
 fn unreadable_paths_are_reported_at_submission() {
     world(|world| {
         let agent =

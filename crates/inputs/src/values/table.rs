@@ -47,6 +47,8 @@ struct Entry {
     found: Option<Found>,
     /// The server's version of the value; zero to make the server send it (again).
     version: u64,
+    /// The state index at which a server sent the value.
+    read_at: Option<u64>,
     /// A local change counter. Subscribers compare this, because server versions mean nothing to them.
     changes: u64,
     error: Option<MissingReason>,
@@ -59,6 +61,30 @@ impl Entry {
     fn is_healthy(&self) -> bool {
         self.found.as_ref().is_some_and(|found| *found != Found::Absent) && self.error.is_none() && self.failed_since.is_none()
     }
+
+    /// Whether the value was read before the reader's allocation existed. That allocation may have been placed to get a newer value, which
+    /// has not arrived yet, and a `secret` block would keep the old one for good.
+    fn predates(&self, reader: &Reader) -> bool {
+        self.read_at.is_some_and(|index| index < reader.created)
+    }
+
+    /// Whether a subscriber waits for the servers to send the value again.
+    fn is_awaited(&self) -> bool {
+        self.readers.values().any(|reader| self.predates(reader))
+    }
+
+    /// The subscriber on whose behalf the value is queried: the newest, which is the most likely to keep running. Every subscriber is
+    /// allowed to read the value.
+    fn querier(&self) -> Option<&Reader> {
+        self.readers.values().next_back()
+    }
+}
+
+/// What a subscriber compares to notice a change of one dependency.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Version {
+    changes: u64,
+    is_withheld: bool,
 }
 
 /// All dependencies of the node's templates, with their cached values.
@@ -99,7 +125,7 @@ impl Table {
         self.last_id
     }
 
-    /// Replaces a subscriber's dependencies. Returns whether any of them is new to the table.
+    /// Replaces a subscriber's dependencies. Returns whether any of them must be fetched.
     pub(super) fn subscribe(&mut self, id: u64, reader: &Reader, dependencies: &BTreeSet<Dependency>) -> Result<bool, String> {
         let key = |d: &Dependency| reader.key(d);
         let new_count = dependencies.iter().filter(|d| !self.entries.contains_key(&key(d))).count();
@@ -112,10 +138,13 @@ impl Table {
             }
             !entry.readers.is_empty()
         });
+        let mut must_fetch = new_count > 0;
         for dependency in dependencies {
-            self.entries.entry(key(dependency)).or_default().readers.insert(id, reader.clone());
+            let entry = self.entries.entry(key(dependency)).or_default();
+            entry.readers.insert(id, reader.clone());
+            must_fetch |= entry.predates(reader);
         }
-        Ok(new_count > 0)
+        Ok(must_fetch)
     }
 
     pub(super) fn unsubscribe(&mut self, id: u64) {
@@ -129,9 +158,7 @@ impl Table {
     pub(super) fn query(&self) -> Option<Query> {
         let mut query = Query { wants: Vec::new(), keys: Vec::new(), index: self.index, wait: WAIT };
         for (key, entry) in &self.entries {
-            // Query on behalf of the newest subscriber, which is the most likely to keep running. Every subscriber is allowed to read the
-            // value.
-            let Some(reader) = entry.readers.values().next_back() else { continue };
+            let Some(reader) = entry.querier() else { continue };
             let (kind, name) = match &key.1 {
                 Dependency::Variable(path) => (rpc::VARIABLE, path.as_str()),
                 Dependency::Variables(prefix) => (rpc::VARIABLES, prefix.as_str()),
@@ -146,10 +173,10 @@ impl Table {
                 task: reader.workload.task.clone(),
                 kind: kind.to_owned(),
                 name: name.to_owned(),
-                known: entry.version,
+                known: if entry.is_awaited() { 0 } else { entry.version },
             });
             query.keys.push(key.clone());
-            query.index = query.index.max(reader.index);
+            query.index = entry.readers.values().map(|reader| reader.index.max(reader.created)).fold(query.index, u64::max);
         }
         if query.is_urgent() {
             query.wait = SHORT_WAIT;
@@ -161,17 +188,24 @@ impl Table {
         self.index = self.index.max(response.index);
         let mut outcome = ApplyOutcome { has_changed: self.last_failure.take().is_some(), needs_retry: false };
         for value in response.values {
-            let key = usize::try_from(value.want).ok().and_then(|position| query.keys.get(position));
-            let Some((key, entry)) = key.and_then(|key| Some((key, self.entries.get_mut(key)?))) else { continue };
+            let Ok(position) = usize::try_from(value.want) else { continue };
+            let Some((key, want)) = query.keys.get(position).zip(query.wants.get(position)) else { continue };
+            let Some(entry) = self.entries.get_mut(key) else { continue };
             if value.denied {
                 // Drop the cached value, so that no task that starts later gets it. Files that are already rendered stay.
                 (entry.found, entry.error, entry.version) = (None, Some(MissingReason::Refused(value.trouble)), value.version);
+                entry.read_at = Some(response.index);
                 entry.changes += 1;
                 outcome.has_changed = true;
                 continue;
             }
             let fallback = own_variable_paths(key).filter(|_| value.trouble.starts_with(floe_model::support::PREFIX));
             if fallback.is_none() && !value.trouble.is_empty() {
+                if entry.querier().is_some_and(|reader| reader.alloc != want.alloc) {
+                    // The allocation that the query named may have ended while it waited. Ask again at once, for the present subscriber.
+                    entry.version = 0;
+                    continue;
+                }
                 outcome.needs_retry = true;
                 let error = Some(MissingReason::Failed(value.trouble));
                 if entry.error != error {
@@ -182,7 +216,9 @@ impl Table {
                 (entry.error, entry.version) = (error, 0);
                 continue;
             }
+            outcome.has_changed |= entry.is_awaited();
             entry.version = value.version;
+            entry.read_at = Some(response.index);
             let found = fallback.unwrap_or_else(|| decode_value(&key.1, value));
             if entry.found.as_ref() != Some(&found) || entry.error.is_some() {
                 outcome.has_changed = true;
@@ -242,12 +278,18 @@ impl Table {
     }
 
     pub(super) fn found(&self, reader: &Reader, dependencies: &BTreeSet<Dependency>) -> BTreeMap<Dependency, Found> {
-        let known = |d: &Dependency| Some((d.clone(), self.entries.get(&reader.key(d))?.found.clone()?));
+        let known = |d: &Dependency| {
+            let entry = self.entries.get(&reader.key(d)).filter(|entry| !entry.predates(reader))?;
+            Some((d.clone(), entry.found.clone()?))
+        };
         dependencies.iter().filter_map(known).collect()
     }
 
-    pub(super) fn versions(&self, reader: &Reader, dependencies: &BTreeSet<Dependency>) -> BTreeMap<Dependency, u64> {
-        let known = |d: &Dependency| Some((d.clone(), self.entries.get(&reader.key(d))?.changes));
+    pub(super) fn versions(&self, reader: &Reader, dependencies: &BTreeSet<Dependency>) -> BTreeMap<Dependency, Version> {
+        let known = |d: &Dependency| {
+            let entry = self.entries.get(&reader.key(d))?;
+            Some((d.clone(), Version { changes: entry.changes, is_withheld: entry.predates(reader) }))
+        };
         dependencies.iter().filter_map(known).collect()
     }
 
@@ -261,6 +303,10 @@ impl Table {
     /// Why the cached value may be stale. With `needed`, a value that does not exist also counts.
     pub(super) fn stale_reason(&self, reader: &Reader, dependency: &Dependency, needed: bool) -> Option<MissingReason> {
         let entry = self.entries.get(&reader.key(dependency))?;
+        if entry.predates(reader) {
+            // An absence or a refusal is as old as the value. Only a failure says why the reader has to wait.
+            return entry.error.clone().filter(|error| matches!(error, MissingReason::Failed(_)));
+        }
         let absent = || (needed && entry.found == Some(Found::Absent)).then_some(MissingReason::Absent);
         entry.error.clone().or_else(absent)
     }
@@ -313,7 +359,7 @@ mod tests {
 
     fn reader(alloc: &str, index: u64) -> Reader {
         let workload = Workload { namespace: "default".into(), job: "j".into(), group: "g".to_owned(), task: "t".to_owned() };
-        Reader { alloc: alloc.into(), workload: Arc::new(workload), index }
+        Reader { alloc: alloc.into(), workload: Arc::new(workload), index, created: index }
     }
 
     fn wants(paths: &[&str]) -> BTreeSet<Dependency> {
@@ -381,6 +427,52 @@ mod tests {
         table.unsubscribe(id);
         assert!(!table.apply_response(old, response(4, vec![variable(0, 3, "late")])).has_changed);
         assert!(table.entries.is_empty() && table.index == 7);
+    }
+
+    #[test]
+    fn a_new_allocation_gets_no_value_from_before_its_creation() {
+        let (mut table, all) = (Table::default(), wants(&["x"]));
+        let old = reader("old", 1);
+        let new = reader("new", 9);
+        table.subscribe(1, &old, &all).unwrap();
+        table.apply_response(table.query().unwrap(), response(5, vec![variable(0, 3, "one")]));
+        let in_flight = table.query().unwrap();
+        assert!(table.subscribe(2, &new, &all).unwrap());
+        assert!(table.found(&new, &all).is_empty());
+        table.apply_response(in_flight, response(6, vec![variable(0, 4, "two")]));
+        assert!(table.found(&new, &all).is_empty());
+
+        let query = table.query().unwrap();
+        assert!(query.is_urgent() && query.index == 9);
+        let old_before = table.versions(&old, &all);
+        let new_before = table.versions(&new, &all);
+        assert!(table.apply_response(query, response(9, vec![variable(0, 4, "two")])).has_changed);
+        assert_eq!(table.found(&new, &all).len(), 1);
+        assert_ne!(table.versions(&new, &all), new_before);
+        assert_eq!(table.versions(&old, &all), old_before, "a running task does not render again");
+        assert!(!table.query().unwrap().is_urgent());
+
+        // A restart after an update in place needs no server.
+        let restarted = Reader { index: 20, ..new };
+        assert!(!table.subscribe(3, &restarted, &all).unwrap());
+        assert_eq!(table.found(&restarted, &all).len(), 1);
+    }
+
+    #[test]
+    fn the_end_of_the_queried_allocation_is_no_error_for_the_others() {
+        let (mut table, all) = (Table::default(), wants(&["x"]));
+        let stays = reader("stays", 1);
+        table.subscribe(1, &stays, &all).unwrap();
+        table.subscribe(2, &reader("ends", 2), &all).unwrap();
+        table.apply_response(table.query().unwrap(), response(5, vec![variable(0, 3, "one")]));
+        let in_flight = table.query().unwrap();
+        table.unsubscribe(2);
+        let failure = rpc::Value { trouble: "does not run on this node".to_owned(), version: 7, ..rpc::Value::default() };
+        let outcome = table.apply_response(in_flight, response(6, vec![failure]));
+        assert!(!outcome.has_changed && !outcome.needs_retry);
+        assert_eq!(table.stale_reason(&stays, &Dependency::Variable("x".to_owned()), true), None);
+        let query = table.query().unwrap();
+        assert!(query.is_urgent() && query.wants[0].alloc.as_str() == "stays");
     }
 
     #[test]
