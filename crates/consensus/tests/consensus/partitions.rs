@@ -126,7 +126,9 @@ async fn leader_that_can_send_but_not_receive_is_replaced() {
     cluster.net.faults(|f| f.cut.extend(others.iter().map(|other| (other.clone(), old.clone()))));
     let names: Vec<&str> = others.iter().map(String::as_str).collect();
     cluster.write_via(&names, "n").await;
-    assert!(!cluster.get(&old).leadership().borrow().is_leader);
+    // A timer ends its leadership, possibly after the election. It must serve no read even before that.
+    assert!(cluster.get(&old).linearizable().await.is_err());
+    wait_for("the old leader to step down", || (!cluster.get(&old).leadership().borrow().is_leader).then_some(())).await;
     cluster.net.heal();
     cluster.leader().await;
     cluster.converge(&THREE).await;
