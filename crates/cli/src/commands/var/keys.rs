@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, route::endpoint, types::Variable, variable_keys::VariableEdit};
-use floe_model::service::ingress::certificate_host;
+use floe_model::{deployment::DeploymentStatus, service::ingress::certificate_host};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{IsTerminal, stdin};
 
@@ -65,6 +65,12 @@ pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, de
         ("Set", "already has these values; after floe var put, floe job restart applies them")
     };
     if edited.keys.is_empty() {
+        // Only warnings: a script that sets its variables first must reach the deploy that repairs the job.
+        let warnings = unfinished_rollouts(client, path, edit).await;
+        let warnings = warnings.unwrap_or_else(|error| vec![format!("cannot tell whether jobs have these values: {error}")]);
+        if !warnings.is_empty() {
+            return Ok(View::line(format!("Nothing changed: {path} already has these values")).warnings(&warnings));
+        }
         return Ok(View::line(format!("Nothing changed: {path} {unchanged}")));
     }
     output::line(format!("{verb} {} in {path}", edited.keys.join(", ")));
@@ -88,6 +94,22 @@ pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, de
     Ok(View::line("The new value is stored, and any task that starts gets it: set a working one.")
         .when(!has_succeeded)
         .exit(exit_code(has_succeeded && !edited.readers.iter().any(|reader| reader.is_held))))
+}
+
+/// Warnings about the jobs that use a key which `edit` sets, and whose last deployment has failed or is active.
+async fn unfinished_rollouts(client: &ApiClient, path: &str, edit: &VariableEdit) -> Result<Vec<String>, ApiError> {
+    let mut warnings = Vec::new();
+    if edit.set.is_empty() {
+        return Ok(warnings);
+    }
+    let readers = client.call(endpoint::VariableKeys(path.to_owned()), &[], &()).await?.value.readers;
+    for reader in readers.iter().filter(|reader| reader.keys.iter().any(|key| edit.set.contains_key(key))) {
+        let deployment = client.in_namespace(reader.namespace.as_str()).job_deployment(reader.job_id.as_str()).await?;
+        if let Some(last) = deployment.filter(|last| last.is_active() || last.status == DeploymentStatus::Failed) {
+            warnings.push(format!("{} may still use an old value: the status of its last deployment is {}", reader.job_id, last.status));
+        }
+    }
+    Ok(warnings)
 }
 
 /// Warnings about the keys that replacing a variable with `new` drops, and the tasks that it does not reach.

@@ -61,7 +61,9 @@ fn bad_value_fails_early_and_a_good_one_recovers() {
         world.file("app/jobs.nix", include_str!("jobs.nix").replace("web.update", "web.group.g.restart.delay = \"100ms\"; web.update"));
         app.floe("deploy -var 'start=test $KEY != bad'").ok();
         app.fails("var set nomad/apps/web KEY=bad", &["set a working one"]);
+        app.floe("var set nomad/apps/web KEY=bad").fails(0, &["web may still use an old value"]);
         app.floe("var set nomad/apps/web KEY=c").ok();
+        assert_eq!(app.floe("var set nomad/apps/web KEY=c").stderr, "");
         app.serving("1 c");
     });
 }
