@@ -1,6 +1,6 @@
 //! Follows a release. The servers carry it out, so nothing here changes it.
 
-use super::{hint, sites, summary};
+use super::{hint, recovery, sites, summary};
 use crate::{
     commands::{
         alloc::LiveOutput,
@@ -8,6 +8,7 @@ use crate::{
         reasons,
         volume::{EXIT_INTERRUPTED, patiently},
     },
+    compat,
     output::{self, Progress, View},
 };
 use anyhow::Context;
@@ -66,6 +67,9 @@ pub(in crate::commands) async fn follow(
         }
         if ended.status != ReleaseStatus::Superseded {
             outage(client, &ended).await.into_iter().for_each(output::line);
+        }
+        if ended.status == ReleaseStatus::Successful && !compat::keeps(compat::Release::V0_4) {
+            return recovery::wait(client, &ended).await.map(exit_code);
         }
         Ok::<_, ApiError>(exit_code(ended.status == ReleaseStatus::Successful))
     };

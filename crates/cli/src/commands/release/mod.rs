@@ -1,6 +1,7 @@
 //! `floe releases` and `floe rollback`, and what `floe deploy` shares with them.
 
 mod follow;
+mod recovery;
 mod sites;
 mod summary;
 

@@ -244,7 +244,40 @@ fn declared_app_is_released_and_a_failure_is_not_repeated() {
 }
 
 mod slow {
-    use super::{Project, world};
+    use super::{Project, eventually, node, world};
+    use crate::command::run;
+
+    #[test]
+    fn unchanged_deploy_fails_while_the_app_is_down() {
+        world(|world| {
+            let app = Project::new(world, node(world).start());
+            world.file(
+                "app/jobs.nix",
+                r#"{ job.web.group.g = {
+                  update.min_healthy_time = "1s";
+                  volume.data = { type = "host"; source = "data"; };
+                  task.t = {
+                    driver = "exec";
+                    config = { command = "/bin/sh"; args = [ "-c" "until [ -e /data/crash ]; do sleep 0.1; done; exit 1" ]; };
+                    restart = { attempts = 20; delay = "12s"; };
+                    volume_mount = { volume = "data"; destination = "/data"; };
+                  };
+                }; }"#,
+            );
+            app.floe("deploy").ok();
+            let crash = world.file("data/crash", "");
+            eventually("the app is down", || app.floe("apps").stdout.contains("down").then_some(()));
+            app.fails("deploy", &["Down now: web"]);
+
+            let mut script = app.command("deploy");
+            script.env("FLOE_COMPAT", "0.4.0");
+            run(script).ok();
+
+            std::fs::remove_file(crash).unwrap();
+            app.floe("deploy").ok();
+            assert!(!app.floe("apps").stdout.contains("down"));
+        });
+    }
 
     #[test]
     fn crash_loop_fails_the_release_and_the_old_version_serves() {
