@@ -4,7 +4,7 @@ use super::hint;
 use crate::{commands::volume::patiently, output};
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
-    AllocDesiredStatus, Nanos,
+    AllocClientStatus, Nanos,
     release::{Release, StepStatus},
 };
 use std::time::{Duration, Instant};
@@ -17,19 +17,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns whether all such jobs are up in time, and names the others.
 pub(super) async fn wait(client: &ApiClient, release: &Release) -> Result<bool, ApiError> {
-    let read = async || {
-        patiently(async || down_jobs(client, release).await, |error| output::line(format!("  waiting for the cluster: {error}"))).await
-    };
-    let down = read().await?;
-    if down.is_empty() {
+    let on_outage = |error: &ApiError| output::line(format!("  waiting for the cluster: {error}"));
+    let awaited = patiently(async || down_jobs(client, release).await, on_outage).await?;
+    if awaited.is_empty() {
         return Ok(true);
     }
-    output::line(format!("Down, and not restarted by this release: {}. Waiting up to {} s.", down.join(", "), PATIENCE.as_secs()));
+    output::line(format!("Down, and not restarted by this release: {}. Waiting up to {} s.", awaited.join(", "), PATIENCE.as_secs()));
     let start = Instant::now();
     let mut last_down = start;
     while last_down.elapsed() < STEADY_TIME {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let down = read().await?;
+        let app = patiently(async || client.call(endpoint::App(release.app.clone()), &[], &()).await, on_outage).await?.value;
+        let is_up = |id: &str| app.jobs.iter().any(|job| job.id.as_str() == id && !job.is_down());
+        let down: Vec<_> = awaited.iter().map(String::as_str).filter(|id| !is_up(id)).collect();
         if down.is_empty() {
             continue;
         }
@@ -39,6 +39,7 @@ pub(super) async fn wait(client: &ApiClient, release: &Release) -> Result<bool, 
         }
         last_down = Instant::now();
     }
+    output::line(format!("No longer down: {}.", awaited.join(", ")));
     Ok(true)
 }
 
@@ -55,7 +56,9 @@ async fn down_jobs(client: &ApiClient, release: &Release) -> Result<Vec<String>,
         let allocs = client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await?.value;
         // The release has watched the instances that it started.
         let is_watched = allocs.iter().any(|alloc| alloc.create_index > own.submit_index && alloc.create_index < release.modify_index);
-        if !is_watched && allocs.iter().any(|alloc| alloc.desired_status == AllocDesiredStatus::Run) {
+        // A system job may have no node to run on.
+        let should_run = allocs.iter().any(|alloc| alloc.client_status != AllocClientStatus::Complete);
+        if should_run && !is_watched {
             down.push(job.id.to_string());
         }
     }

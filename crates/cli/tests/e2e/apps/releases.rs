@@ -244,38 +244,55 @@ fn declared_app_is_released_and_a_failure_is_not_repeated() {
 }
 
 mod slow {
-    use super::{Project, eventually, node, world};
-    use crate::command::run;
+    use super::{Project, Running, eventually, node, world};
+    use crate::{command::run, world::World};
+
+    /// An app that was healthy, and now crashes while data/crash exists.
+    fn crashed(world: &World, restarts: u32) -> Project<'_> {
+        let app = Project::new(world, node(world).start());
+        let jobs = r#"{ job.web.group.g = {
+          update.min_healthy_time = "1s";
+          volume.data = { type = "host"; source = "data"; };
+          restart = { attempts = RESTARTS; delay = "12s"; };
+          reschedule.delay = "5m";
+          task.t = {
+            driver = "exec";
+            config = { command = "/bin/sh"; args = [ "-c" "until [ -e /data/crash ]; do sleep 0.1; done; exit 1" ]; };
+            volume_mount = { volume = "data"; destination = "/data"; };
+          };
+        }; }"#;
+        world.file("app/jobs.nix", jobs.replace("RESTARTS", &restarts.to_string()));
+        app.floe("deploy").ok();
+        world.file("data/crash", "");
+        eventually("the app is down", || app.floe("apps").stdout.contains("down").then_some(()));
+        app
+    }
 
     #[test]
-    fn unchanged_deploy_fails_while_the_app_is_down() {
+    fn unchanged_deploy_fails_until_the_task_has_restarted() {
         world(|world| {
-            let app = Project::new(world, node(world).start());
-            world.file(
-                "app/jobs.nix",
-                r#"{ job.web.group.g = {
-                  update.min_healthy_time = "1s";
-                  volume.data = { type = "host"; source = "data"; };
-                  task.t = {
-                    driver = "exec";
-                    config = { command = "/bin/sh"; args = [ "-c" "until [ -e /data/crash ]; do sleep 0.1; done; exit 1" ]; };
-                    restart = { attempts = 20; delay = "12s"; };
-                    volume_mount = { volume = "data"; destination = "/data"; };
-                  };
-                }; }"#,
-            );
-            app.floe("deploy").ok();
-            let crash = world.file("data/crash", "");
-            eventually("the app is down", || app.floe("apps").stdout.contains("down").then_some(()));
-            app.fails("deploy", &["Down now: web"]);
-
+            let app = crashed(world, 20);
+            let deploy = Running::start(app.command("deploy"));
+            deploy.wait_for("Waiting up to");
+            // Its release must not end the wait.
             let mut script = app.command("deploy");
             script.env("FLOE_COMPAT", "0.4.0");
             run(script).ok();
+            deploy.wait_for("Down now: web");
 
-            std::fs::remove_file(crash).unwrap();
+            std::fs::remove_file(world.dir().join("data/crash")).unwrap();
             app.floe("deploy").ok();
             assert!(!app.floe("apps").stdout.contains("down"));
+        });
+    }
+
+    #[test]
+    fn unchanged_deploy_fails_while_the_instance_awaits_rescheduling() {
+        world(|world| {
+            let app = crashed(world, 0);
+            let api = app.agent.api();
+            api.wait("it is stopped", "/v1/job/web/allocations", |allocs| (allocs[0]["DesiredStatus"] == "stop").then_some(()));
+            app.fails("deploy", &["Down now: web"]);
         });
     }
 
