@@ -153,7 +153,7 @@ fn the_target_decides_who_the_caller_is() {
         assert_fails(&in_fsn.send(Request::new("PUT", "/v1/acl/bootstrap?region=hel").header(TOKEN_HEADER, "")), 403, "other regions");
 
         let (global, local) = (management_token(&in_fsn, true), management_token(&in_hel, false));
-        for region in ["fsn", "ash"] {
+        for region in ["fsn", "hel", "ash"] {
             let path = format!("/v1/nodes?region={region}");
             eventually("the global token works", || (get_as(&in_hel, &global, &path).status() == 200).then_some(()));
         }
