@@ -93,8 +93,10 @@ mod slow {
         /// Sends a request with certificate verification. Returns curl's error on failure.
         fn request(&self, node: &IngressNode<'_>, name: &str) -> Result<(), String> {
             let curl = || node.curl(self.host, &["--fail", "--cacert", self.root.to_str().unwrap(), &format!("https://{name}/")]);
-            // A reloading Caddy may close a connection between its handshake and its first request.
-            let outcome = Some(curl()).filter(|first| !matches!(first.code, Some(16 | 52 | 55 | 56))).unwrap_or_else(curl);
+            let first = curl();
+            // A reloading Caddy may close a connection before its first request. A missing certificate is also code 35, but not a reset.
+            let was_closed = matches!(first.code, Some(16 | 52 | 55 | 56)) || first.stderr.contains("Connection reset by peer");
+            let outcome = if was_closed { curl() } else { first };
             if outcome.code == Some(0) { Ok(()) } else { Err(format!("{}: {}", node.agent.name(), outcome.stderr)) }
         }
 
@@ -233,16 +235,19 @@ mod slow {
                 // Start Caddy on the lower-ID node, which becomes the issuer, and point the CA's DNS at that node only.
                 restart_caddy(0);
                 ca.resolve_to(low);
-                items = renewed(&items);
-                let key_as_json = items["key"].to_string();
-                let is_loaded = || high.admin("/config/apps/tls/certificates/load_pem/0/key", &[]).trim() == key_as_json;
-                eventually("the former issuer loads the new issuer's certificate", || is_loaded().then_some(()));
+                renewed(&items);
+                let loaded_key = || serde_json::from_str::<Value>(&high.admin("/config/apps/tls/certificates/load_pem/0/key", &[])).ok();
+                let is_loaded = |stored: &Value| loaded_key().is_some_and(|key| key == stored["key"]);
+                items = eventually("the former issuer loads the new issuer's certificate", || stored_certificate(high).filter(is_loaded));
                 drop(done);
                 requester.join().unwrap()
             });
             let failures: Vec<_> = results.iter().filter(|request| request.is_err()).collect();
             assert!(results.len() > 100 && failures.is_empty(), "failures among {} requests: {failures:?}", results.len());
-            assert_eq!(ca.count("Issued certificate"), 4);
+            // Even at 0%, Pebble reuses one authorization in a hundred. The former issuer then renews too, and may win that round.
+            let reused = ca.count("Added order") - ca.count("authorizations in the db");
+            let issued = ca.count("Issued certificate");
+            assert!((4..=4 + 2 * reused).contains(&issued), "{}", ca.pebble.stdout());
             assert!(text(&items["acme_directory"]).ends_with(":14000/dir") && low.attribute("expiring").is_empty());
 
             drop(ca);
