@@ -2,7 +2,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { expect } from "@playwright/test";
 import { HTTPD, job, service } from "./agent";
-import { confirm, heading, test } from "./fixtures";
+import { banner, confirm, heading, pageAlert, test } from "./fixtures";
 
 test("the capacity map shows GPUs and NixOS, and a node is drained", async ({ page, start }) => {
   const server = await start("server", { client: false });
@@ -65,7 +65,7 @@ test("a follower reports the leader's snapshots, an unhealthy server and a lost 
   await expect(page.getByRole("article", { name: "Server s3 is unhealthy" })).toContainText("One more failure loses quorum");
   await first.kill();
   await expect(page.getByRole("article", { name: "The cluster has no leader" })).toContainText("floe operator recover");
-  await expect(page.getByRole("alert")).toContainText("last known state");
+  await expect(banner(page)).toContainText("last known state");
   await page.getByRole("link", { name: "Servers", exact: true }).click();
   await expect(page.getByRole("region", { name: "Raft" })).toContainText("Quorum needs2 voters");
 });
@@ -111,7 +111,7 @@ test("variables stay hidden until asked for, and are not overwritten", async ({ 
   await page.getByRole("button", { name: "Show and edit" }).click();
   await agent.api("PUT", "/v1/var/shop/db", { Items: { password: "newer" } });
   await page.getByRole("button", { name: "Save" }).click();
-  await expect(page.getByRole("alert")).toContainText("changed in the meantime");
+  await expect(pageAlert(page)).toContainText("changed in the meantime");
   expect((await agent.api("GET", "/v1/var/shop/db")).Items).toEqual({ password: "newer" });
   await page.getByRole("button", { name: "Cancel" }).click();
   await page.getByRole("button", { name: "Show password" }).click();
@@ -156,17 +156,17 @@ test("a lost connection is shown, and the page recovers", async ({ page, start }
   await page.goto(`${server.url}/ui/jobs/web`);
   await expect(page.getByRole("button", { name: "Stop" })).toBeEnabled();
   await server.kill();
-  await expect(page.getByRole("alert")).toContainText("Connection lost");
+  await expect(banner(page)).toContainText("Connection lost");
   await expect(page.getByRole("button", { name: "Stop" })).toBeDisabled();
   await server.start();
   server.cli("job", "stop", "-detach", "web");
   await expect(heading(page)).toContainText("stopped");
-  await expect(page.getByRole("alert")).toBeHidden();
+  await expect(page.getByRole("alert")).toHaveCount(0);
 
   // A frozen agent closes no connection.
   server.process.kill("SIGSTOP");
-  await expect(page.getByRole("alert"))
+  await expect(banner(page))
     .toContainText("Connection lost")
     .finally(() => server.process.kill("SIGCONT"));
-  await expect(page.getByRole("alert")).toBeHidden();
+  await expect(page.getByRole("alert")).toHaveCount(0);
 });

@@ -35,3 +35,6 @@ export async function confirm(page, name, fields = {}) {
 
 export const tab = (page, name) => page.getByRole("navigation", { name: "Sections" }).getByRole("link", { name }).click();
 export const heading = (page) => page.locator(".page-header");
+export const banner = (page) => page.locator(".banner[role=alert]");
+/** Excludes the banner, which can appear briefly: Chromium aborts its queued requests when another agent adds a network address. */
+export const pageAlert = (page) => page.getByRole("main").getByRole("alert");

@@ -1,7 +1,7 @@
 import { mkdirSync } from "node:fs";
 import { expect } from "@playwright/test";
 import { HTTPD, job, NO_RETRY, service } from "./agent";
-import { confirm, heading, tab, test } from "./fixtures";
+import { confirm, heading, pageAlert, tab, test } from "./fixtures";
 
 test("the overview gives each problem its cause and next step", async ({ page, agent }) => {
   agent.run(job("fine"));
@@ -60,7 +60,7 @@ test("a job is edited, promoted, failed, reverted, scaled and stopped", async ({
   await expect(editor).toHaveValue(version("one"));
   await editor.fill('job "web" { nonsense = 1 }');
   await page.getByRole("button", { name: "Plan" }).click();
-  await expect(page.getByRole("alert")).toContainText("nonsense");
+  await expect(pageAlert(page)).toContainText("nonsense");
   await editor.fill(version("two"));
   await expect(page.getByRole("button", { name: "Run" })).toBeDisabled();
   await page.getByRole("button", { name: "Plan" }).click();
@@ -102,7 +102,7 @@ test("a plan is not applied over a newer change", async ({ page, agent }) => {
   await expect(page.getByText("unchanged")).toBeVisible();
   agent.run(job("web", { count: 0, memory: 64 }));
   await page.getByRole("button", { name: "Run" }).click();
-  await expect(page.getByRole("alert")).toContainText(/index/i);
+  await expect(pageAlert(page)).toContainText(/index/i);
   expect((await agent.api("GET", "/v1/job/web")).Version).toBe(1);
 });
 
