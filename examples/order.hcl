@@ -56,6 +56,11 @@ job "order" {
         hook    = "prestart"
         sidecar = true
       }
+      # Without this, both prestart tasks would start together.
+      after {
+        task  = "prepare"
+        state = "exited"
+      }
       config {
         command = "busybox"
         args    = ["httpd", "-f", "-p", "127.0.0.1:9000", "-h", "/alloc/data/www"]

@@ -291,6 +291,9 @@ fn example_runs_as_in_the_guide() {
         let alloc = crate::api::id(&all[0]);
         let full = agent.api().alloc(&alloc);
         assert_eq!(wait_page(HOST, port(&full, "http")).trim(), "prepared");
+        let store = state(&full, "store");
+        assert_eq!(store["Restarts"], 0, "{full:#}");
+        assert!(text(&state(&full, "prepare")["FinishedAt"]) <= text(&store["StartedAt"]), "{full:#}");
         agent.api().stop_all_jobs();
         let full = agent.api().alloc(&alloc);
         assert_eq!(agent.api().logs(&alloc, "tidy", "stdout"), "tidied\n");
