@@ -1,6 +1,7 @@
 # A page that follows a variable and a service. Write the variable first, then run it:
 #   floe var put nomad/jobs/greeter greeting=hello password=hunter2
 #   floe job run templates.hcl
+# Variables need an encryption key on the server: docs/guide/keys.md
 # What templates read, and what happens when it changes: docs/guide/variables.md
 job "greeter" {
   type        = "service"
