@@ -5,11 +5,11 @@ use crate::{
     executor::Owner,
     host::{DiskHealth, Host},
     invariant::Invariant,
-    net::NetConditions,
+    net::{MEAN_ROUND_TRIP, NetConditions},
     world::World,
 };
 use floe_consensus::{Consensus, Start};
-use std::{collections::BTreeSet, rc::Rc, time::Duration};
+use std::{collections::BTreeSet, pin::pin, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time allowed for convergence after the last fault.
@@ -52,10 +52,20 @@ impl World {
     }
 
     /// Checks that the current cluster's servers accept a write and converge in time.
+    ///
+    /// The round trips of snapshot chunks do not count: a plan may split a snapshot into hundreds of chunks where production sends one.
     pub(crate) async fn expect_convergence(self: &Rc<Self>) {
-        if timeout(CONVERGE_TIMEOUT, self.converge()).await.is_err() {
-            self.violated(Invariant::Live, format!("{CONVERGE_TIMEOUT:?} after the last fault:{}", self.describe_servers()));
+        let mut converged = pin!(self.converge());
+        let mut time_left = CONVERGE_TIMEOUT;
+        while !time_left.is_zero() {
+            let chunks_before = self.net.snapshot_chunks.get();
+            if timeout(time_left, &mut converged).await.is_ok() {
+                return;
+            }
+            time_left = MEAN_ROUND_TRIP * (self.net.snapshot_chunks.get() - chunks_before);
+            self.trace.log(format_args!("snapshot chunks extend the time to converge by {time_left:?}"));
         }
+        self.violated(Invariant::Live, format!("{CONVERGE_TIMEOUT:?} after the last fault:{}", self.describe_servers()));
     }
 
     /// One indented line for each server.

@@ -5,7 +5,7 @@ use floe_consensus::{Consensus, Delivery, Rpc, ServerAddress, ServerId, Transpor
 use floe_store::fake_disk::SeededRng;
 use futures::future::BoxFuture;
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
     time::Duration,
@@ -17,6 +17,8 @@ use tokio::{
 
 /// Maximum message latency without faults, in milliseconds.
 const BASE_LATENCY_MS: u64 = 4;
+/// Mean time of a request and its response without faults.
+pub(crate) const MEAN_ROUND_TRIP: Duration = Duration::from_millis(1 + BASE_LATENCY_MS);
 
 /// Network faults other than partitions. Rates are percentages of all messages.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +47,8 @@ pub(crate) struct Net {
     rng: RefCell<SeededRng>,
     /// Per direction, the number of messages sent and the highest sequence number delivered.
     sequences: RefCell<BTreeMap<(String, String), (u64, u64)>>,
+    /// Number of snapshot chunks delivered.
+    pub(crate) snapshot_chunks: Cell<u32>,
 }
 
 /// What happens to one message.
@@ -89,6 +93,7 @@ impl Net {
             conditions: RefCell::default(),
             rng: RefCell::new(rng),
             sequences: RefCell::default(),
+            snapshot_chunks: Cell::default(),
         }
     }
 
@@ -224,6 +229,7 @@ impl World {
         let limit = if self.net.chance(self.net.conditions.borrow().broken) { self.net.random_below(20) } else { 600_000 };
         if message.rpc == Rpc::Snapshot {
             self.trace.count("piece of a snapshot");
+            self.net.snapshot_chunks.set(self.net.snapshot_chunks.get() + 1);
             self.on_snapshot_chunk(&host);
         }
         let (world, message) = (Rc::clone(self), message.clone());

@@ -81,6 +81,7 @@ const FAILED_BEFORE: &[(u64, &str)] = &[
     (2_922_153_487, "a leader that had been demoted removed itself, and went on changing the membership"),
     (3_241_736_726, "a joining server's proposal was refused, and its duplicate was applied"),
     (3_892_201_999, "a plan in doubt was made again; simulation bug: entries acknowledged in the instant of a crash were not seen"),
+    (1_527_248_488, "simulation bug: three snapshots in chunks of 256 bytes used up the time to converge"),
 ];
 
 fn env_number(name: &str) -> Option<u64> {
