@@ -4,6 +4,7 @@ mod project;
 
 use super::{
     monitor::{self, Monitor, Outcome},
+    rollout::restart::wait_until_healthy,
     source,
 };
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
 };
 use anyhow::Context;
 use floe_api::{ApiClient, Rows, types::JobRegisterRequest};
-use floe_model::{Job, JobType, Nanos};
+use floe_model::{AllocDesiredStatus, Job, JobType, Nanos};
 use project::Project;
 use std::{net::TcpListener, process::ExitCode};
 
@@ -23,6 +24,12 @@ const SUBNET: &str = "172.26.80.0/20";
 const CGROUP: &str = "floe-up.slice";
 /// Maximum wait of each blocking query.
 const QUERY_WAIT: Nanos = Nanos::from_secs(2);
+
+struct Submission {
+    eval_id: String,
+    /// The job's version in a data directory from an earlier run.
+    kept_version: Option<u64>,
+}
 
 pub(super) fn command(args: &UpArgs) -> anyhow::Result<ExitCode> {
     let project = Project::read(&args.file, &args.variables)?;
@@ -95,13 +102,13 @@ async fn run_jobs(
     {
         let is_last = files.peek().is_none();
         // Submit all jobs of a file before following any, because one may wait for another.
-        let mut evals = Vec::new();
+        let mut submissions = Vec::new();
         for (source, job) in jobs {
-            evals.push(submit(&client.in_namespace(job.namespace.as_str()), source, progress).await?);
+            submissions.push(submit(&client.in_namespace(job.namespace.as_str()), source, job, progress).await?);
         }
-        for ((_, job), eval) in jobs.iter().zip(&evals) {
+        for ((_, job), submission) in jobs.iter().zip(&submissions) {
             let client = client.in_namespace(job.namespace.as_str());
-            let outcome = follow(&client, &address, job, eval, progress).await?;
+            let outcome = follow(&client, &address, job, submission, progress).await?;
             if is_last {
                 print_addresses(&client, job.id.as_str(), progress).await?;
             }
@@ -145,25 +152,51 @@ async fn provision(client: &ApiClient, project: &Project, progress: &mut Progres
     Ok(())
 }
 
-/// Submits a job, and returns the ID of its evaluation.
-async fn submit(client: &ApiClient, source: &source::Source, progress: &mut Progress) -> anyhow::Result<String> {
+async fn submit(client: &ApiClient, source: &source::Source, job: &Job, progress: &mut Progress) -> anyhow::Result<Submission> {
+    let kept_version = match client.job(job.id.as_str()).await {
+        Ok(kept) => Some(kept.version),
+        Err(error) if error.is_not_found() => None,
+        Err(error) => return Err(error.into()),
+    };
     let (job, submission) = (Some(source.job.clone()), source.submission.clone());
     let response = client.register_job(&JobRegisterRequest { job, submission, ..JobRegisterRequest::default() }).await?;
     response.warnings.lines().for_each(output::warning);
     progress.done(&format!("job {:?} submitted", source.job.id.as_str()));
-    Ok(response.eval_id.to_string())
+    Ok(Submission { eval_id: response.eval_id.to_string(), kept_version })
 }
 
 /// Reports the progress of a submitted job.
-async fn follow(client: &ApiClient, address: &str, job: &Job, eval: &str, progress: &mut Progress) -> anyhow::Result<Outcome> {
+async fn follow(client: &ApiClient, address: &str, job: &Job, submission: &Submission, progress: &mut Progress) -> anyhow::Result<Outcome> {
     let id = job.id.to_string();
     if job.is_template() {
         progress.show(output::View::line(super::batch::launch_hint(client, job).await));
         return Ok(Outcome::Success);
     }
-    let outcome = Monitor::new(client, &id, false, progress).follow(eval).await?;
+    let mut outcome = Monitor::new(client, &id, false, progress).follow(&submission.eval_id).await?;
+    if outcome == Outcome::Success && !job.job_type.is_batch() && submission.kept_version == Some(client.job(&id).await?.version) {
+        outcome = follow_unchanged(client, &id, progress).await?;
+    }
     if outcome == Outcome::Failure {
         progress.println(&format!("  for details: floe job status -address={address} {id}"));
+    }
+    Ok(outcome)
+}
+
+/// Waits for the health of a job from an earlier run. Its allocations start again without a deployment that would check them.
+async fn follow_unchanged(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<Outcome> {
+    let mut allocs = client.job_allocations(job, 0, Nanos::ZERO).await?.value;
+    allocs.retain(|alloc| alloc.desired_status == AllocDesiredStatus::Run && !alloc.client_status.is_terminal());
+    progress.waiting("waiting for allocations to become healthy");
+    let results = futures::future::join_all(allocs.iter().map(|alloc| wait_until_healthy(client, &alloc.id))).await;
+    let mut outcome = Outcome::Success;
+    for (alloc, result) in allocs.iter().zip(results) {
+        let name = format!("allocation {} ({})", alloc.id.short(), alloc.name);
+        if let Err(error) = result {
+            progress.failed(&format!("{name}: {error:#}"));
+            outcome = Outcome::Failure;
+        } else {
+            progress.done(&format!("healthy: {name}"));
+        }
     }
     Ok(outcome)
 }

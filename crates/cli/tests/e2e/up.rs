@@ -2,6 +2,7 @@
 
 use crate::{
     command::Running,
+    job::seconds,
     traffic::{page, wait_page},
     world::{HOST, World, eventually, world_with_defaults},
 };
@@ -9,6 +10,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use serde_json::json;
 use std::{net::Ipv4Addr, os::unix::process::ExitStatusExt, process::Stdio, thread, time::Duration};
 
 /// Port on which the example serves its page.
@@ -133,6 +135,33 @@ fn persistent_data_dir_can_be_reused() {
 }
 
 #[test]
+fn a_later_run_waits_for_the_health_of_an_unchanged_job() {
+    world_with_defaults(|world| {
+        let data = world.dir().join("kept");
+        let index = world.file("index.html", "served");
+        let script = format!("sleep 2; exec busybox httpd -f -p {PORT} -h {}", world.dir().display());
+        let check = json!({ "Name": "page", "Type": "http", "Path": "/", "Interval": seconds(1), "Timeout": seconds(1) });
+        let job = crate::job::service("slow", &script).driver("raw_exec").network("host").static_port("http", PORT, 0);
+        let job = job.with_service("slow", &[]).group(|g| g["Services"][0]["Checks"] = json!([check]));
+        let job = job.set(|j| j["Update"]["HealthyDeadline"] = json!(seconds(20)));
+        let file = world.file("slow.json", json!({ "Job": job.json() }).to_string());
+        let arguments = ["up", file.to_str().unwrap(), "-data-dir", data.to_str().unwrap(), "--once"];
+        crate::command::run(world.command(&arguments)).ok();
+
+        let second = Running::start(world.command(&arguments[..4]));
+        let output = second.wait_for("Press Ctrl-C");
+        assert_eq!(page(HOST, PORT).as_deref(), Some("served"), "{output}");
+        second.signal(Signal::SIGTERM);
+        assert!(second.wait().success());
+
+        std::fs::remove_file(index).unwrap();
+        let third = Running::start(world.command(&arguments));
+        assert_eq!(third.wait().code(), Some(2), "{}", third.stdout());
+        assert!(third.stdout().contains("not healthy by the healthy_deadline: check \"page\""), "{}", third.stdout());
+    });
+}
+
+#[test]
 fn second_instance_is_refused_with_a_clear_error() {
     world_with_defaults(|world| {
         let first = up(world, &[]);
@@ -149,7 +178,7 @@ fn batch_job_runs_to_completion_and_sets_the_exit_code() {
     world_with_defaults(|world| {
         for (script, code) in [("exit 0", Some(0)), ("exit 3", Some(2))] {
             let job = crate::job::batch("once", script);
-            let file = world.file("once.json", serde_json::json!({ "Job": job.json() }).to_string());
+            let file = world.file("once.json", json!({ "Job": job.json() }).to_string());
             let running = Running::start(world.command(&["up", file.to_str().unwrap(), "--once"]));
             assert_eq!(running.wait().code(), code, "{}", running.stdout());
         }

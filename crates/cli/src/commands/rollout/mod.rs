@@ -3,7 +3,7 @@
 pub(super) mod deployment;
 pub(super) mod eval;
 pub(super) mod job;
-mod restart;
+pub(super) mod restart;
 
 use super::monitor::Monitor;
 use crate::{

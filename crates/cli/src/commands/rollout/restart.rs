@@ -183,7 +183,7 @@ fn secret_wait(alloc: &AllocationListStub) -> Option<&str> {
     latest.map(|event| event.driver_error.as_str()).find(|error| Phrase::MissingInput.starts(error))
 }
 
-async fn wait_until_healthy(client: &ApiClient, id: &AllocId) -> anyhow::Result<()> {
+pub(in crate::commands) async fn wait_until_healthy(client: &ApiClient, id: &AllocId) -> anyhow::Result<()> {
     let alloc = client.allocation(id.as_str()).await?;
     let Some(mut health) = HealthWait::new(&alloc) else { return Ok(()) };
     let (started, mut index, mut wait) = (Instant::now(), 0, QUERY_WAIT);
