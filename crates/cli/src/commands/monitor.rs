@@ -124,31 +124,12 @@ impl<'a> Monitor<'a> {
     async fn print_alloc_updates(&mut self, version: u64, submit_index: u64) -> Result<(), ApiError> {
         let mut allocs = self.client.job_allocations(&self.job, 0, QUERY_WAIT).await?.value;
         for alloc in allocs.iter_mut().filter(|alloc| alloc.job_version == version && alloc.modify_index >= submit_index) {
-            self.refresh_failing_checks(alloc).await;
+            refresh_failing_checks(self.client, alloc).await;
             for (task, run) in self.print_updates(alloc, submit_index) {
                 self.seen.crashes.show(self.client, self.progress, alloc, &task, run).await;
             }
         }
         Ok(())
-    }
-
-    /// The servers have only the output from when a check began to fail. That stays if the node does not respond.
-    async fn refresh_failing_checks(&self, alloc: &mut AllocationListStub) {
-        if !is_running(alloc) || alloc.checks.values().all(|check| check.status == CheckStatus::Passing || check.output.is_empty()) {
-            return;
-        }
-        let request = self.client.call(floe_api::route::endpoint::AllocationChecks(alloc.id.to_string()), &[], &());
-        let Ok(Ok(latest)) = tokio::time::timeout(std::time::Duration::from_secs(1), request).await else { return };
-        for check in alloc.checks.values_mut() {
-            let same = latest
-                .value
-                .values()
-                .find(|new| (&new.check, &new.service, new.health) == (&check.name, &check.service, Some(check.status)));
-            if let Some(new) = same {
-                let text = new.output.chars().filter(|c| !c.is_control()).take(200);
-                check.output = if new.status_code > 0 { format!("HTTP status {}", new.status_code) } else { text.collect() };
-            }
-        }
     }
 
     /// Follows the evaluation until it completes, and then its allocations until they run.
@@ -430,6 +411,23 @@ impl<'a> Monitor<'a> {
 
     fn id(&self, full: &str) -> String {
         output::id(full, self.verbose)
+    }
+}
+
+/// The servers have only the output from when a check began to fail. That stays if the node does not respond.
+pub(super) async fn refresh_failing_checks(client: &ApiClient, alloc: &mut AllocationListStub) {
+    if !is_running(alloc) || alloc.checks.values().all(|check| check.status == CheckStatus::Passing || check.output.is_empty()) {
+        return;
+    }
+    let request = client.call(floe_api::route::endpoint::AllocationChecks(alloc.id.to_string()), &[], &());
+    let Ok(Ok(latest)) = tokio::time::timeout(std::time::Duration::from_secs(1), request).await else { return };
+    for check in alloc.checks.values_mut() {
+        let same =
+            latest.value.values().find(|new| (&new.check, &new.service, new.health) == (&check.name, &check.service, Some(check.status)));
+        if let Some(new) = same {
+            let text = new.output.chars().filter(|c| !c.is_control()).take(200);
+            check.output = if new.status_code > 0 { format!("HTTP status {}", new.status_code) } else { text.collect() };
+        }
     }
 }
 

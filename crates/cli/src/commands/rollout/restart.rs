@@ -5,7 +5,7 @@ mod health;
 use super::confirm;
 use crate::{
     args::rollout::{OnError, RestartArgs},
-    commands::resolve,
+    commands::{monitor::refresh_failing_checks, resolve},
     compat,
     output::{self, REGION},
 };
@@ -189,8 +189,9 @@ pub(in crate::commands) async fn wait_until_healthy(client: &ApiClient, id: &All
     let (started, mut index, mut wait) = (Instant::now(), 0, QUERY_WAIT);
     loop {
         let response = client.job_allocations(alloc.job_id.as_str(), index, wait).await?;
-        let current = response.value.iter().find(|other| other.id == *id).context("it no longer exists")?;
-        let Some(left) = health.observe(current, started.elapsed())? else { return Ok(()) };
+        let mut current = response.value.into_iter().find(|other| other.id == *id).context("it no longer exists")?;
+        refresh_failing_checks(client, &mut current).await;
+        let Some(left) = health.observe(&current, started.elapsed())? else { return Ok(()) };
         (index, wait) = (response.index, i64::try_from(left.as_nanos()).map_or(QUERY_WAIT, Nanos).clamp(MIN_QUERY_WAIT, QUERY_WAIT));
     }
 }
