@@ -6,6 +6,7 @@ use super::{
     monitor::{self, Monitor, Outcome},
     rollout::restart::wait_until_healthy,
     source,
+    volume::EXIT_INTERRUPTED,
 };
 use crate::{
     agent::{Agent, AgentConfig, Interrupts, Lifecycle, Shutdown, ShutdownMode, start_logging},
@@ -71,7 +72,7 @@ async fn up(args: &UpArgs, config: AgentConfig, project: Project) -> anyhow::Res
     let agent = Agent::start(&config, &Lifecycle::default()).await?;
     let result = tokio::select! {
         result = run_jobs(args, &agent, project, config.ingress_port(), &mut progress) => result,
-        () = interrupts.next() => Ok(ExitCode::SUCCESS),
+        () = interrupts.next() => Ok(if args.once { ExitCode::from(EXIT_INTERRUPTED) } else { ExitCode::SUCCESS }),
         reason = agent.failure() => Err(anyhow::anyhow!("the agent had to stop: {reason}")),
     };
     progress.println("");
@@ -109,6 +110,10 @@ async fn run_jobs(
         for ((_, job), submission) in jobs.iter().zip(&submissions) {
             let client = client.in_namespace(job.namespace.as_str());
             let outcome = follow(&client, &address, job, submission, progress).await?;
+            if outcome != Outcome::Success {
+                code = outcome.into();
+                break;
+            }
             if is_last {
                 print_addresses(&client, job.id.as_str(), progress).await?;
             }
@@ -116,17 +121,15 @@ async fn run_jobs(
             for ((host, service), port) in hostnames.filter_map(|claim| Some((claim, https_port?))) {
                 progress.println(&format!("  {} https://{host}:{port}", output::bold(&format!("{service}:"))));
             }
-            if outcome != Outcome::Success {
-                code = ExitCode::from(2);
-            } else if job.job_type.is_batch() && !job.is_template() && (args.once || !is_last) {
-                code = wait_until_finished(&client, job.id.as_str(), job.job_type).await?;
-            }
-            if code != ExitCode::SUCCESS {
+            let must_finish = job.job_type.is_batch() && !job.is_template() && (args.once || !is_last);
+            if must_finish && wait_until_finished(&client, job.id.as_str(), job.job_type).await? == Outcome::Failure {
+                explain_failed_batch(&client, job.id.as_str(), progress).await?;
+                code = Outcome::Failure.into();
                 break;
             }
         }
     }
-    files.flatten().for_each(|(_, job)| output::warning(&format!("job {:?} was not started, because an earlier job failed", job.id)));
+    files.flatten().for_each(|(_, job)| output::warning(&format!("job {:?} was not submitted, because an earlier job failed", job.id)));
     if args.once {
         return Ok(code);
     }
@@ -219,21 +222,30 @@ async fn print_addresses(client: &ApiClient, job: &str, progress: &mut Progress)
     Ok(())
 }
 
-async fn wait_until_finished(client: &ApiClient, job: &str, job_type: JobType) -> anyhow::Result<ExitCode> {
+async fn wait_until_finished(client: &ApiClient, job: &str, job_type: JobType) -> anyhow::Result<Outcome> {
     let mut index = 0;
     loop {
         let response = client.job_allocations(job, index, QUERY_WAIT).await?;
         if monitor::is_finished(job_type, &response.value) {
             let has_succeeded = |a: &&_| super::batch_outcome::outcome(a) == Some(floe_model::alloc::BatchOutcome::Succeeded);
             if !super::batch_outcome::last_attempts(&response.value).iter().all(has_succeeded) {
-                return Ok(ExitCode::from(2));
+                return Ok(Outcome::Failure);
             }
             // Succeed only once the whole job is dead: groups that depend on the finished ones may not have started yet.
             let job = client.job(job).await?;
             if job.status == floe_model::JobStatus::Dead && super::batch_outcome::has_succeeded(&job, &response.value) {
-                return Ok(ExitCode::SUCCESS);
+                return Ok(Outcome::Success);
             }
         }
         index = response.index;
     }
+}
+
+/// Prints the failures and the last output of a batch job's tasks, which cannot be queried once the agent has stopped.
+async fn explain_failed_batch(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
+    let mut monitor = Monitor::new(client, job, false, progress);
+    monitor.is_brief = true;
+    monitor.print_version_updates(client.job(job).await?.version, 0).await?;
+    monitor.report(false, &format!("job {job:?} did not succeed"));
+    Ok(())
 }

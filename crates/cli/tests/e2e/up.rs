@@ -158,6 +158,8 @@ fn a_later_run_waits_for_the_health_of_an_unchanged_job() {
         let third = Running::start(world.command(&arguments));
         assert_eq!(third.wait().code(), Some(2), "{}", third.stdout());
         assert!(third.stdout().contains("not healthy by the healthy_deadline: check \"page\""), "{}", third.stdout());
+        assert!(third.stdout().contains("is critical: HTTP status 404"), "{}", third.stdout());
+        assert!(!third.stdout().contains(&format!("http://127.0.0.1:{PORT}")), "{}", third.stdout());
     });
 }
 
@@ -181,6 +183,34 @@ fn batch_job_runs_to_completion_and_sets_the_exit_code() {
             let file = world.file("once.json", json!({ "Job": job.json() }).to_string());
             let running = Running::start(world.command(&["up", file.to_str().unwrap(), "--once"]));
             assert_eq!(running.wait().code(), code, "{}", running.stdout());
+        }
+    });
+}
+
+#[test]
+fn a_batch_job_that_fails_after_its_start_is_explained() {
+    world_with_defaults(|world| {
+        let job = crate::job::batch("late", "sleep 3; echo no such table >&2; exit 3");
+        let file = world.file("late.json", json!({ "Job": job.json() }).to_string());
+        let running = Running::start(world.command(&["up", file.to_str().unwrap(), "--once"]));
+        assert_eq!(running.wait().code(), Some(2), "{}", running.stdout());
+        for expected in ["Exit Code: 3", "no such table", "job \"late\" did not succeed"] {
+            assert!(running.stdout().contains(expected), "{expected:?} is not in:\n{}", running.stdout());
+        }
+    });
+}
+
+#[test]
+fn an_interrupted_once_is_no_success() {
+    world_with_defaults(|world| {
+        let job = crate::job::batch("long", "sleep 600");
+        let file = world.file("long.json", json!({ "Job": job.json() }).to_string());
+        for signal in [Signal::SIGINT, Signal::SIGTERM] {
+            let running = Running::start(world.command(&["up", file.to_str().unwrap(), "--once"]));
+            running.wait_for("started: task");
+            running.signal(signal);
+            assert_eq!(running.wait().code(), Some(130), "{}", running.stdout());
+            world.assert_no_leaks();
         }
     });
 }
