@@ -376,6 +376,16 @@ impl AllocMachine {
     pub fn health(&self) -> Option<AllocDeploymentStatus> {
         self.health_tracker.as_ref()?.verdict()
     }
+    /// The verdict to save for [`AllocMachine::restore_health`]: this agent's, or else the restored one.
+    pub fn last_health(&self) -> Option<AllocDeploymentStatus> {
+        self.health_tracker.as_ref()?.last_verdict()
+    }
+    /// Keeps an allocation that an earlier agent found healthy from becoming unhealthy, however long its tasks take to start again.
+    pub fn restore_health(&mut self, saved: Option<AllocDeploymentStatus>) {
+        if let Some((tracker, saved)) = self.health_tracker.as_mut().zip(saved) {
+            tracker.restore(saved);
+        }
+    }
 
     /// Takes the checks from a copy of the group whose services are interpolated. Unchanged checks keep their results.
     pub fn set_checks(&mut self, group: &floe_model::TaskGroup) {

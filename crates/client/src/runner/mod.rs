@@ -112,9 +112,10 @@ impl Runner {
         for step in steps.iter() {
             step.restore(&mut restoration).await;
         }
-        let AllocUpdate { task_states, checks, .. } = saved.unwrap_or_default();
+        let AllocUpdate { task_states, checks, deployment_status, .. } = saved.unwrap_or_default();
         let limited = limits::cap_kill_timeouts(&alloc, components.host.config.max_kill_timeout);
-        let (machine, actions) = AllocMachine::recover(&limited, &task_states, recovered, clock::now(), jitter());
+        let (mut machine, actions) = AllocMachine::recover(&limited, &task_states, recovered, clock::now(), jitter());
+        machine.restore_health(deployment_status);
         let (mut runner, handle) = Self::build(components, alloc, machine, steps);
         runner.components.writers.mark_holder(&runner.alloc.id);
         runner.attachment = restoration.attachment;
@@ -336,7 +337,8 @@ impl Runner {
             service_values: self.services.values.clone(),
             checks: self.machine.check_states(),
         };
-        self.components.db.write_deferred(vec![Change::Status(report.clone())]);
+        let saved = AllocUpdate { deployment_status: self.machine.last_health(), ..report.clone() };
+        self.components.db.write_deferred(vec![Change::Status(saved)]);
         self.components.reporter.report(report);
     }
 }

@@ -14,6 +14,8 @@ pub(super) struct HealthTracker {
     /// The start of the current healthy period.
     healthy_since: Option<Timestamp>,
     verdict: Option<(bool, Timestamp)>,
+    /// An earlier agent's verdict that it is healthy.
+    earlier: Option<AllocDeploymentStatus>,
 }
 
 /// The allocation's health at one instant.
@@ -55,6 +57,7 @@ impl HealthTracker {
             uses_checks: check != Some(HealthCheck::TaskStates),
             healthy_since: None,
             verdict: None,
+            earlier: None,
         })
     }
 
@@ -76,6 +79,19 @@ impl HealthTracker {
         Some(AllocDeploymentStatus { healthy: Some(healthy), timestamp, ..AllocDeploymentStatus::default() })
     }
 
+    /// Rules out the verdict "unhealthy" if `saved` is "healthy". That verdict is not reported until it has been reached again, because
+    /// the servers may have moved the allocation to another deployment meanwhile. An unhealthy allocation gets a new chance.
+    pub(super) fn restore(&mut self, saved: AllocDeploymentStatus) {
+        if saved.healthy == Some(true) {
+            self.verdict = None;
+            self.earlier = Some(saved);
+        }
+    }
+
+    pub(super) fn last_verdict(&self) -> Option<AllocDeploymentStatus> {
+        self.verdict().or_else(|| self.earlier.clone())
+    }
+
     /// Records the current state. Returns when to call it again if nothing changes.
     pub(super) fn observe(&mut self, state: HealthState, now: Timestamp) -> Option<Timestamp> {
         if self.verdict.is_some() {
@@ -89,6 +105,9 @@ impl HealthTracker {
         }
         if state == HealthState::Stopped {
             return None;
+        }
+        if self.earlier.is_some() {
+            return healthy_at;
         }
         if state == HealthState::Failed || self.deadline <= now {
             self.verdict = Some((false, now));

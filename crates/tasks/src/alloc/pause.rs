@@ -17,7 +17,7 @@ impl AllocMachine {
 
     pub(super) fn end_pause(&mut self, alloc: &Allocation, now: Timestamp) {
         let Some(name) = self.pause.take().filter(|_| self.shutdown.is_none()) else { return };
-        if self.health().is_none() {
+        if self.last_health().is_none() {
             self.health_tracker = HealthTracker::new(alloc, now);
         }
         // Tasks that prepare the data run again, because it may have been replaced.

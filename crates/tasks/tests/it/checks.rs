@@ -7,7 +7,7 @@ use floe_model::{
     service::{CheckRestart, CheckStatus, Service, ServiceCheck},
     task::{AfterState, TaskAfter},
 };
-use floe_tasks::{Action, AllocMachine, CheckResult, Exit, Input};
+use floe_tasks::{Action, AllocMachine, CheckResult, Exit, Input, Recovered};
 use std::sync::Arc;
 
 fn check(restart: Option<CheckRestart>) -> ServiceCheck {
@@ -61,6 +61,13 @@ impl Sim {
             }
         }
         sim
+    }
+    /// The machine of the next agent, whose task is still running.
+    fn restart_agent(&self, group: TaskGroup, second: i64) -> Sim {
+        let recovered = [("web".to_owned(), Recovered::Running)].into();
+        let (mut machine, _) = AllocMachine::recover(&alloc(group), &self.0.task_states(), recovered, at(second), 0);
+        machine.restore_health(self.0.last_health());
+        Sim(machine)
     }
     fn feed(&mut self, second: i64, input: Input) -> Vec<Action> {
         self.0.handle(input, at(second), 0)
@@ -123,6 +130,41 @@ fn failing_checks_are_unhealthy_unless_only_task_states_count() {
     sim.check_all(5, false);
     sim.feed(10, Input::Tick);
     assert_eq!(sim.healthy(), Some(true));
+}
+
+#[test]
+fn agent_restarts_do_not_make_a_healthy_allocation_unhealthy() {
+    let group = group(vec![task("web", vec![service("web", check(None))])], vec![]);
+    let mut sim = Sim::start(group.clone());
+    sim.check_all(0, true);
+    sim.feed(10, Input::Tick);
+    for second in [100, 200] {
+        sim = sim.restart_agent(group.clone(), second);
+        sim.check_all(second, false);
+        sim.feed(second + 70, Input::Tick);
+        assert_eq!(sim.healthy(), None);
+    }
+    let mut updated = sim.restart_agent(group.clone(), 280);
+    sim.check_all(280, true);
+    sim.feed(290, Input::Tick);
+    assert_eq!(sim.healthy(), Some(true));
+
+    updated.feed(280, Input::Updated(Box::new(Allocation { deployment_id: "next".into(), ..alloc(group) })));
+    updated.feed(340, Input::Tick);
+    assert_eq!(updated.healthy(), Some(false), "the next deployment has its own deadline");
+}
+
+#[test]
+fn an_unhealthy_allocation_is_judged_again_after_an_agent_restart() {
+    let group = group(vec![task("web", vec![service("web", check(None))])], vec![]);
+    let mut first = Sim::start(group.clone());
+    first.feed(60, Input::Tick);
+    for is_passing in [true, false] {
+        let mut sim = first.restart_agent(group.clone(), 100);
+        sim.check_all(100, is_passing);
+        sim.feed(160, Input::Tick);
+        assert_eq!(sim.healthy(), Some(is_passing));
+    }
 }
 
 #[test]

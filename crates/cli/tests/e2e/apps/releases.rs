@@ -269,6 +269,27 @@ mod slow {
     }
 
     #[test]
+    fn app_is_up_after_a_reboot_that_outlasts_its_healthy_deadline() {
+        world(|world| {
+            let app = Project::new(world, node(world).start());
+            let jobs = r#"{ job.web.group.g = {
+              update = { min_healthy_time = "1s"; healthy_deadline = "10s"; };
+              restart.delay = "12s";
+              task.t = { driver = "exec"; config = { command = "/bin/sh"; args = [ "-c" "echo up; sleep 600" ]; }; };
+            }; }"#;
+            world.file("app/jobs.nix", jobs);
+            app.floe("deploy").ok();
+            let alloc = app.agent.api().get("/v1/allocations?namespace=*")[0]["ID"].as_str().unwrap().to_owned();
+
+            crate::storage::power_off(&app.agent, &[(&alloc, "t")]);
+            app.agent.start();
+            app.agent.api().wait_output(&alloc, "t", "up\nup\n");
+            app.floe("deploy").ok();
+            assert!(!app.floe("apps").stdout.contains("down"));
+        });
+    }
+
+    #[test]
     fn unchanged_deploy_fails_until_the_task_has_restarted() {
         world(|world| {
             let app = crashed(world, 20);
