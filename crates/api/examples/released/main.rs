@@ -2,6 +2,7 @@
 #![allow(deprecated, clippy::print_stdout)]
 
 mod r070997e;
+mod r0b91ab73;
 mod r9470d44f;
 mod rd2415432;
 mod rf093005f;
@@ -16,6 +17,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         "9470d44f" => r9470d44f::run(&client).await?,
         "d2415432" => rd2415432::run(&client).await?,
         "f093005f" => rf093005f::run(&client).await?,
+        "0b91ab73" => r0b91ab73::run(&client).await?,
         other => return Err(format!("{other} is no release").into()),
     }
     Ok(())

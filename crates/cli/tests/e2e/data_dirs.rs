@@ -3,6 +3,7 @@
 //! `crates/cli/tests/fixtures/VERSION/folder.tar.gz` is the data directory that an agent of that cluster version left behind. Each run also
 //! creates and reads a fresh one, which keeps the fixture generator tested. The README of the fixtures shows how to save it.
 
+mod dumps;
 pub(crate) mod files;
 
 use crate::{
@@ -31,6 +32,8 @@ use std::{
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 /// Maximum size of a fixture in the repository.
 const MAX_FIXTURE_BYTES: u64 = 100 << 10;
+/// Leaves a server's disk reserve out of an archive. It has only zeros, and the server creates it again.
+const WITHOUT_RESERVE: &str = "--exclude=reserve*";
 /// A garbage collection and key rotation threshold that is longer than any fixture will be kept.
 const NEVER: &str = "876000h";
 
@@ -130,7 +133,8 @@ fn create_fixture(world: &World) -> PathBuf {
     eventually("the task exits", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
     fs::write(fixture_dir.join("told.json"), format!("{:#}", server_only_summary(world, &agent))).unwrap();
     let archive = world.dir().join("folder.tar.gz");
-    let tar = world.program("tar", &["--sparse", "-czf", archive.to_str().unwrap(), "-C", fixture_dir.to_str().unwrap(), "."]);
+    let tar =
+        world.program("tar", &["--sparse", WITHOUT_RESERVE, "-czf", archive.to_str().unwrap(), "-C", fixture_dir.to_str().unwrap(), "."]);
     run(tar).ok();
     agent.start();
     archive

@@ -6,7 +6,7 @@ use crate::{
     agent::{Agent, AgentBuilder},
     api::{id, text},
     command::{FLOE, Outcome, run},
-    data_dirs::{FIXTURES, NEVER, agent_without_gc, save_fixture},
+    data_dirs::{FIXTURES, NEVER, WITHOUT_RESERVE, agent_without_gc, save_fixture},
     images::{job as container, layer, registry::Image},
     job::{Job, batch},
     keyring::kek,
@@ -137,7 +137,8 @@ fn create_fixture(archive: &Path) {
         let far = files.other_region();
         files.create(&agent, &far);
         assert!(agent.terminate().success() && far.terminate().success());
-        let mut tar = world.program("tar", &["--sparse", "-czf", archive.to_str().unwrap(), "-C", world.dir().to_str().unwrap()]);
+        let mut tar =
+            world.program("tar", &["--sparse", WITHOUT_RESERVE, "-czf", archive.to_str().unwrap(), "-C", world.dir().to_str().unwrap()]);
         tar.args(["a.kek", "c.data", "far.data", "repository", "volume", "config", "region.token", "expected.json"]);
         run(tar).ok();
         agent.start();
