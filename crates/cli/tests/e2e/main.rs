@@ -70,6 +70,7 @@ mod durability;
 mod dynamic_templates;
 mod evidence;
 mod exec;
+mod exec_endings;
 mod files;
 mod full_disk;
 mod generations;

@@ -39,6 +39,19 @@ const KILL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Default)]
 pub(crate) struct TrackedProcesses(BTreeMap<i32, OwnedFd>);
 
+/// Lets a process join a cgroup from a mount namespace that lacks the host's hierarchies.
+pub(crate) struct Entrance(Vec<(fs::File, PathBuf)>);
+
+impl Entrance {
+    /// As [`Cgroup::join`].
+    pub(crate) fn join(&self) -> Result<(), SystemError> {
+        for (file, path) in &self.0 {
+            nix::unistd::write(file, b"0").context(|| format!("move the process into {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
 /// A cgroup, with the same relative path in every hierarchy.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
@@ -146,10 +159,13 @@ impl Cgroup {
 
     /// Moves this process, which must have a single thread, into the cgroup. Children that it forks later inherit the cgroup.
     pub(crate) fn join(&self) -> Result<(), SystemError> {
-        // A thread that moves only itself needs no global lock. Moving a process stops every fork and exit on the host for milliseconds.
-        let name = if matches!(self.layout, Layout::V1 { .. }) { "tasks" } else { "cgroup.procs" };
         let join = |file: PathBuf| fs::write(&file, "0").context(|| format!("move the process into {}", file.display()));
-        self.member_dirs().iter().try_for_each(|dir| join(dir.join(name)))
+        self.member_dirs().iter().try_for_each(|dir| join(dir.join(self.join_file())))
+    }
+
+    fn join_file(&self) -> &'static str {
+        // A thread that moves only itself needs no global lock. Moving a process stops every fork and exit on the host for milliseconds.
+        if matches!(self.layout, Layout::V1 { .. }) { "tasks" } else { "cgroup.procs" }
     }
 
     /// The directories whose `cgroup.procs` list a member process.
@@ -160,12 +176,17 @@ impl Cgroup {
         }
     }
 
-    /// In the v1 hierarchies where this cgroup was not created, such as `devices`, moves a process into the parent cgroup.
-    pub(crate) fn join_parent_in_other_hierarchies(&self, pid: u32) -> Result<(), SystemError> {
-        let (Layout::V1 { .. }, Some(parent)) = (self.layout, self.path.parent()) else { return Ok(()) };
-        let created = self.tracked_v1_dirs();
-        let others = self.layout.roots().into_iter().filter(|root| !created.contains(&root.join(&self.path))).map(|root| root.join(parent));
-        others.filter(|dir| dir.is_dir()).try_for_each(|dir| write_procs(&dir, pid))
+    /// Opens the files through which a process joins this nested cgroup. In the v1 hierarchies where it was not created, such as `devices`,
+    /// the process joins the parent.
+    pub(crate) fn open_entrance(&self) -> Result<Entrance, SystemError> {
+        let created = self.member_dirs();
+        let mut files: Vec<_> = created.iter().map(|dir| dir.join(self.join_file())).collect();
+        if let Some(parent) = self.path.parent() {
+            let others = self.layout.roots().into_iter().filter(|root| !created.contains(&root.join(&self.path)));
+            files.extend(others.map(|root| root.join(parent).join("cgroup.procs")).filter(|file| file.exists()));
+        }
+        let open = |path: PathBuf| Ok((fs::File::options().write(true).open(&path).context(|| format!("open {}", path.display()))?, path));
+        files.into_iter().map(open).collect::<Result<_, _>>().map(Entrance)
     }
 
     /// Moves this process out of the agent's service unit, in the hierarchies that the service manager uses for tracking, so that stopping

@@ -117,7 +117,8 @@ impl Executor for InitExecutor {
     }
 }
 
-fn close_all_but(one: RawFd, other: RawFd) -> nix::Result<()> {
+/// Closes all descriptors except two and the standard streams.
+pub(super) fn close_all_but(one: RawFd, other: RawFd) -> nix::Result<()> {
     let (low, high) = (one.min(other), one.max(other));
     for (first, last) in [(3, low - 1), (low + 1, high - 1), (high + 1, RawFd::MAX)] {
         if first <= last {

@@ -6,10 +6,13 @@ use std::io::{Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::symlink;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use crate::support::{Fixture, eventually, shim_exe};
 use floe_runtime::{
-    DEFAULT_SHM_BYTES, Driver, EXIT_MESSAGE_BYTES, EnterError, EnterRequest, EnterSession, HostNamespaces, ImageRoot, Streams, TaskProcess,
-    TaskSpec, Ulimit, exit_status, resize,
+    DEFAULT_SHM_BYTES, Driver, EXIT_MESSAGE_BYTES, EnterError, EnterRequest, EnterSession, HostNamespaces, ImageRoot, Layout, Streams,
+    TaskProcess, TaskSpec, Ulimit, exit_status, resize,
 };
 
 /// Script that prints a process's own privileges, limits, environment and namespaces.
@@ -219,4 +222,162 @@ fn terminal_is_created_inside_the_task() {
         process.kill_all();
         fixture.finish(process.handle());
     }
+}
+
+/// A PID 1 that has no child of its own, and prints the number of SIGCHLDs and orphans that it got when it gets SIGUSR1.
+const WATCHFUL_INIT: &str = r#"
+    $| = 1; $SIG{CHLD} = sub { $signals++; $reaped++ while waitpid(-1, 1) > 0 };
+    $SIG{USR1} = sub { $asked++; printf "report %d: %d signals, %d reaped\n", $asked, $signals, $reaped };
+    print "on\n"; sleep 1000 while 1"#;
+
+/// A task with [`WATCHFUL_INIT`] as PID 1, and root as its user.
+struct Watchful {
+    process: TaskProcess,
+    reports: usize,
+    fixture: Fixture,
+}
+
+impl Watchful {
+    fn start(name: &str) -> Self {
+        let fixture = Fixture::new(name);
+        let mut spec = fixture.spec(Driver::Image, "/perl", &["-e", WATCHFUL_INIT]);
+        let root = image(&fixture);
+        let libraries = std::process::Command::new("ldd").arg("/usr/bin/perl").output().unwrap().stdout;
+        for library in String::from_utf8(libraries).unwrap().split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+            let copy = root.layers[0].join(library);
+            fs::create_dir_all(copy.parent().unwrap()).unwrap();
+            fs::copy(format!("/{library}"), copy).unwrap();
+        }
+        fs::copy("/usr/bin/perl", root.layers[0].join("perl")).unwrap();
+        spec.image = Some(ImageRoot { is_init: true, ..root });
+        spec.capabilities = vec!["CAP_KILL".to_owned(), "CAP_SYS_PTRACE".to_owned(), "CAP_SETUID".to_owned()];
+        let (_, process) = fixture.start(&spec);
+        fixture.wait_for_output("on");
+        Self { process, reports: 0, fixture }
+    }
+
+    /// Starts a shell that has children, one of them in a session of its own, and then runs `script`.
+    fn session(&self, script: &str, terminal: bool) -> EnterSession {
+        let script = format!("sleep 1000 & busybox setsid sleep 1000 & (sleep 1000; :) & read -r go; {script}");
+        let session = enter(&self.process, &["sh", "-c", &script], terminal).unwrap();
+        eventually("the children run", || self.fixture.cgroup().processes().len() >= 6);
+        session
+    }
+
+    fn assert_unaware(&mut self, case: &str) {
+        eventually("only PID 1 is left", || self.fixture.cgroup().processes().len() == 1);
+        self.reports += 1;
+        self.process.signal("SIGUSR1".parse().unwrap()).unwrap();
+        self.fixture.wait_for_output(&format!("report {}:", self.reports));
+        assert!(self.fixture.stdout().ends_with(": 0 signals, 0 reaped\n"), "{case}: {}", self.fixture.stdout());
+    }
+
+    fn stop(self) {
+        self.process.kill_all();
+        self.fixture.finish(self.process.handle());
+    }
+}
+
+fn send_input(session: &EnterSession, bytes: &[u8]) {
+    let (Streams::Pipes { stdin: input, .. } | Streams::Terminal(input)) = &session.streams;
+    File::from(input.try_clone().unwrap()).write_all(bytes).unwrap();
+}
+
+fn signal_helper(session: &EnterSession, signal: Signal) {
+    kill(Pid::from_raw(session.helper.id().try_into().unwrap()), signal).unwrap();
+}
+
+#[test]
+fn pid_1_does_not_notice_how_a_command_ends() {
+    let mut task = Watchful::start("enter-unnoticed");
+    for (case, script, code) in [
+        ("it leaves children", "exit 3", 3),
+        ("an orphan ends before it", "(sleep 0 &); sleep 0.2", 0),
+        ("it kills its process group", "kill -9 0", 137),
+        ("it signals its parent", "for signal in TERM STOP KILL; do kill -$signal $PPID; done; exit 4", 4),
+        ("it signals all that it can", "kill -9 -1; exit 5", 5),
+        ("the OOM killer ends it", "echo 1000 >/proc/self/oom_score_adj; x=a; while :; do x=$x$x; done", 137),
+    ] {
+        let mut session = task.session(script, false);
+        send_input(&session, b"\n");
+        assert_eq!(wait_for_exit(&mut session), code, "{case}");
+        task.assert_unaware(case);
+    }
+
+    let mut session = task.session("exec busybox yes", false);
+    send_input(&session, b"\n");
+    session.streams = Streams::Terminal(File::open("/dev/null").unwrap().into());
+    assert_eq!(wait_for_exit(&mut session), 141);
+    task.assert_unaware("its output is closed");
+
+    let mut session = task.session("", true);
+    send_input(&session, b"\x03");
+    assert_eq!(wait_for_exit(&mut session), 130);
+    task.assert_unaware("Ctrl-C");
+    task.stop();
+}
+
+#[test]
+fn pid_1_does_not_notice_a_session_that_is_ended_from_outside() {
+    let mut task = Watchful::start("enter-ended");
+    // This is what a cancellation, a timeout, a lost connection and the agent's exit come to.
+    for terminal in [false, true] {
+        let EnterSession { mut helper, control, streams } = task.session("", terminal);
+        drop(control);
+        helper.wait().unwrap();
+        drop(streams);
+        task.assert_unaware("the agent disconnects");
+    }
+    for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
+        let mut session = task.session("", false);
+        signal_helper(&session, signal);
+        assert_eq!(wait_for_exit(&mut session), 137);
+        task.assert_unaware(signal.as_str());
+    }
+
+    // Without its helper, the command and its process group end. What has left that group keeps its reaper until the task stops.
+    let mut session = task.session("", false);
+    signal_helper(&session, Signal::SIGKILL);
+    session.helper.wait().unwrap();
+    eventually("one process of the session is left", || task.fixture.cgroup().processes().len() == 2);
+    assert_eq!(run(&task.process, &["busybox", "killall", "-9", "sleep"], "").2, 0);
+    task.assert_unaware("the helper is killed");
+    let mut session = task.session("", false);
+    signal_helper(&session, Signal::SIGKILL);
+    session.helper.wait().unwrap();
+    task.stop();
+}
+
+#[test]
+fn no_process_of_a_session_stays_in_the_agents_unit() {
+    let mut task = Watchful::start("enter-unit");
+    let cgroup = task.fixture.cgroup();
+    let root = match cgroup.layout() {
+        Layout::V2 { root } => root,
+        Layout::V1 { hierarchies } => &hierarchies.iter().find(|hierarchy| hierarchy.controllers.is_empty()).unwrap().root,
+    };
+    let members = root.join(cgroup.path().with_file_name("agent.service/cgroup.procs"));
+    fs::create_dir_all(members.parent().unwrap()).unwrap();
+    // A file that this process has open for writing while another test forks cannot be executed, so another process writes it.
+    let (wrapper, text) = (task.fixture.path("wrapper"), task.fixture.path("text"));
+    fs::write(&text, format!("#!/bin/sh -e\necho $$ >{}\nexec {} \"$@\"\n", members.display(), shim_exe().display())).unwrap();
+    assert!(std::process::Command::new("install").arg(text).arg(&wrapper).status().unwrap().success());
+    let command = ["sh", "-c", "sleep 1000 & read -r go"].map(str::to_owned).to_vec();
+    let mut session = task.process.enter(&EnterRequest { command, terminal: false }, &wrapper).unwrap();
+    // systemd may kill these all at once.
+    assert_eq!(fs::read_to_string(members).unwrap(), "");
+    send_input(&session, b"\n");
+    assert_eq!(wait_for_exit(&mut session), 0);
+    task.assert_unaware("the agent is in a unit");
+    task.stop();
+}
+
+#[test]
+fn a_task_cannot_inspect_the_reaper() {
+    let task = Watchful::start("enter-reaper");
+    let script = "cd /proc/$PPID; grep -E '^(Name|CapPrm|CapBnd|NoNewPrivs|Seccomp):' status; busybox tr -d '\\0' <cmdline
+                  for link in exe root cwd; do readlink $link; done; busybox ls fd; cat environ maps";
+    let expected = "Name:\tfloe-enter\nCapPrm:\t0000000000000020\nCapBnd:\t0000000000000000\nNoNewPrivs:\t1\nSeccomp:\t2\n";
+    assert_eq!(run(&task.process, &["sh", "-c", script], "").0, expected);
+    task.stop();
 }

@@ -1,54 +1,72 @@
 //! The helper process that runs an additional program inside a task. See `crate::enter` for its protocol with the agent.
 //!
 //! ```text
-//! helper (on the host; waits for the supervisor or for the agent to disconnect)
-//!   supervisor (in the task's namespaces and cgroup; reaps the program)
-//!     program (in the task's PID namespace, with the privileges of the task's init)
+//! helper (on the host, outside the agent's unit; ends the session when the program exits or the agent disconnects)
+//!   entrant (enters the task's namespaces, forks the reaper and exits; the helper adopts the reaper)
+//!     reaper (in the task's PID namespace; outlives and reaps the program and all its descendants)
+//!       program (in the task's cgroup and user namespace, with the privileges of the task's init)
 //! ```
 //!
-//! The supervisor, the program and its descendants run in a child cgroup of the task's. So the task's limits apply to them, they die with
-//! the task, and the helper can kill them without affecting the task. The helper itself never enters the task.
+//! The program and its descendants run in a child cgroup of the task's. So the task's limits apply to them, they die with the task, and the
+//! helper can kill them without affecting the task. The helper itself never enters the task.
 
 pub(super) mod privileges;
 mod program;
+mod reaper;
 pub(super) mod terminal;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, setns};
-use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, dup2_stdout, fork, getpid, getppid, pipe2};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, Pid, dup2_stderr, dup2_stdin, dup2_stdout, fork, getpid, pipe2, setsid, write};
 
 use super::StartError;
-use crate::cgroup::{Cgroup, TrackedProcesses};
+use crate::cgroup::{Cgroup, Entrance, TrackedProcesses};
 use crate::enter::{EXITED, EnterRequest, FAILED, STARTED, receive_descriptor};
 use crate::error::{Context, SystemError, chain};
 use crate::mount::Root;
-use crate::process::{parent_of, pidfd_open};
+use crate::process::{parent_of, pidfd_open, wait_for_exit};
 use crate::records::{self, TASK_FILE, TaskHandle};
 use crate::spec::{DEFAULT_IMAGE_USER, Driver, TaskSpec};
 use crate::user;
 use privileges::Privileges;
-use program::Program;
 
-/// Everything the supervisor needs, prepared before the fork.
+/// How long the helper waits for the reaper after the session's cgroup is empty. The reaper stays longer only for a process that has left
+/// that cgroup, and the node's init then adopts it.
+const REAPER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Everything that the helper's descendants need, prepared before the fork.
 struct Plan<'a> {
     spec: TaskSpec,
     request: EnterRequest,
     privileges: Option<Privileges>,
     /// Pidfd of the process whose namespaces are entered. For a container this is its init, which never changes namespaces.
     target: OwnedFd,
-    session: &'a Cgroup,
+    session: Entrance,
     control: &'a UnixStream,
     stdin: OwnedFd,
+    /// Takes the reason why the program did not start. EOF without one tells the helper that it has.
     failure: OwnedFd,
+    /// Takes the program's wait status.
     status: OwnedFd,
+}
+
+impl Plan<'_> {
+    fn report_failure(&self, error: &(dyn std::error::Error + 'static)) {
+        // If this write fails, the helper mistakes the failure for a kill, and there is no other channel to report it on.
+        let _ = write(&self.failure, chain(error).as_bytes());
+    }
 }
 
 /// Entry point of the helper. Standard input is the socket to the agent; standard output and error belong to the program.
@@ -69,6 +87,7 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
     nix::sys::prctl::set_name(c"floe-enter").context(|| "name the helper")?;
     nix::sys::prctl::set_child_subreaper(true).context(|| "become a subreaper")?;
     let (request, stdin) = read_request(control)?;
+    let stop_signals = catch_signals()?;
     let ended = || StartError::Exec("the task has ended".to_owned());
     let mut spec: TaskSpec = records::read(&dir.join(TASK_FILE))?.ok_or_else(ended)?;
     if let Some(task) = &spec.external {
@@ -80,16 +99,33 @@ fn serve(dir: &Path, control: &UnixStream) -> Result<(), StartError> {
     if let Some(privileges) = &privileges {
         add_image_env(&mut spec, privileges)?;
     }
+    // The service manager may kill all of the unit at once, and the session's processes would then go to the task's PID 1.
+    super::leave_unit(&spec)?;
     let session = Cgroup::new(handle.cgroup.join(format!("enter-{}", getpid())))?;
     session.create_nested()?;
-    let result = run(SessionArgs { spec, request, privileges, target, stdin }, control, &session);
+    let mut reaper = None;
+    let result = run(SessionArgs { spec, request, privileges, target, stdin, stop_signals }, control, &session, &mut reaper);
     // Clean up regardless of the result.
     session.kill_all(TrackedProcesses::default(), super::supervise::reap_orphans)?;
+    if let Some(reaper) = reaper {
+        // A task's PID 1 cannot exit until every process of its namespace is reaped.
+        wait_for_exit(reaper.as_fd(), REAPER_TIMEOUT)?;
+        super::supervise::reap_orphans();
+    }
     session.remove()?;
     if let Some(status) = result? {
         let _ = (&*control).write_all(&[&[EXITED][..], &status.to_ne_bytes()].concat());
     }
     Ok(())
+}
+
+/// Keeps all signals that can be blocked from the helper and the reaper. Returns a descriptor for those that ask for the session's end.
+fn catch_signals() -> Result<SignalFd, SystemError> {
+    // Ctrl-C and Ctrl-Z in the terminal of an agent go to its whole process group.
+    setsid().context(|| "start a session")?;
+    SigSet::all().thread_block().context(|| "block signals")?;
+    let stop = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
+    SignalFd::with_flags(&stop, SfdFlags::SFD_CLOEXEC).context(|| "create a signal descriptor")
 }
 
 fn read_request(mut control: &UnixStream) -> Result<(EnterRequest, OwnedFd), SystemError> {
@@ -148,20 +184,18 @@ struct SessionArgs {
     privileges: Option<Privileges>,
     target: OwnedFd,
     stdin: OwnedFd,
+    stop_signals: SignalFd,
 }
 
-/// Runs the program to completion and returns its wait status, or `None` if the agent disconnected first.
-fn run(args: SessionArgs, control: &UnixStream, session: &Cgroup) -> Result<Option<i32>, StartError> {
+/// Runs the program to completion and returns its wait status, or `None` if the agent disconnected first. `reaper` gets that process's
+/// pidfd, also if the program does not start.
+fn run(args: SessionArgs, control: &UnixStream, session: &Cgroup, reaper: &mut Option<OwnedFd>) -> Result<Option<i32>, StartError> {
     let pipe = || pipe2(OFlag::O_CLOEXEC).context(|| "create a pipe");
     let ((failure_read, failure), (status_read, status)) = (pipe()?, pipe()?);
-    let SessionArgs { spec, request, privileges, target, stdin } = args;
-    let plan = Plan { spec, request, privileges, target, session, control, stdin, failure, status };
-    let helper = getpid();
-    // SAFETY: the shim is single-threaded, so the child may allocate and take locks, and it exits only through `_exit`.
-    let supervisor = match unsafe { fork() }.context(|| "fork the exec supervisor")? {
-        ForkResult::Child => supervise(plan, helper),
-        ForkResult::Parent { child } => child,
-    };
+    let SessionArgs { spec, request, privileges, target, stdin, stop_signals } = args;
+    let plan = Plan { spec, request, privileges, target, session: session.open_entrance()?, control, stdin, failure, status };
+    let reaper_pid = start_reaper(&plan)?;
+    *reaper = reaper_pid.map(pidfd_open).transpose().context(|| "watch the session's reaper")?.flatten();
     drop(plan);
     // Redirect the helper's standard streams to /dev/null, because its copies would keep the program's streams open.
     let null = File::options().read(true).write(true).open("/dev/null").context(|| "open /dev/null")?;
@@ -171,104 +205,79 @@ fn run(args: SessionArgs, control: &UnixStream, session: &Cgroup) -> Result<Opti
     if !message.is_empty() {
         return Err(StartError::Exec(message));
     }
+    reaper_pid.into_iter().for_each(protect_from_oom_killer);
     (&*control).write_all(&[STARTED]).context(|| "report that the program started")?;
-    let supervisor = pidfd_open(supervisor.as_raw()).context(|| "watch the exec supervisor")?;
-    if !wait_for_supervisor(control, supervisor.as_ref())? {
+    Ok(wait_for_program(control, status_read, &stop_signals)?)
+}
+
+/// Starts the reaper through the entrant, and returns its PID on the host. Without one, the plan's `failure` has the reason.
+fn start_reaper(plan: &Plan<'_>) -> Result<Option<i32>, SystemError> {
+    let operation = || "start the session's reaper";
+    let (pid_read, pid_write) = pipe2(OFlag::O_CLOEXEC).context(operation)?;
+    // SAFETY: the shim is single-threaded, so the child may allocate and take locks, and it exits only through `_exit`.
+    let ForkResult::Parent { child: entrant } = unsafe { fork() }.context(operation)? else {
+        let sent = enter_and_fork(plan).and_then(|reaper| write(&pid_write, &reaper.as_raw().to_ne_bytes()).context(operation));
+        if let Err(error) = &sent {
+            plan.report_failure(error);
+        }
+        exit_fork(sent.is_err().into())
+    };
+    if waitpid(entrant, None).context(operation)? != nix::sys::wait::WaitStatus::Exited(entrant, 0) {
         return Ok(None);
     }
-    let mut wait_status = [0; 4];
-    match File::from(status_read).read_exact(&mut wait_status) {
-        Ok(()) => Ok(Some(i32::from_ne_bytes(wait_status))),
-        // The supervisor was killed along with the task.
-        Err(_) => Ok(Some(libc::SIGKILL)),
-    }
+    let mut pid = [0; 4];
+    File::from(pid_read).read_exact(&mut pid).context(operation)?;
+    Ok(Some(i32::from_ne_bytes(pid)))
 }
 
-/// Waits until the supervisor exits (`true`) or the agent disconnects (`false`).
-fn wait_for_supervisor(control: &UnixStream, supervisor: Option<&OwnedFd>) -> Result<bool, SystemError> {
-    let Some(supervisor) = supervisor else { return Ok(true) };
-    loop {
-        let mut fds = [PollFd::new(control.as_fd(), PollFlags::POLLIN), PollFd::new(supervisor.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut fds, PollTimeout::NONE) {
-            Err(nix::Error::EINTR) => continue,
-            result => result.context(|| "wait for the program")?,
-        };
-        let [agent, supervisor] = fds.map(|fd| fd.any().unwrap_or(false));
-        if supervisor || agent {
-            return Ok(supervisor);
-        }
-    }
-}
-
-/// Runs in the helper's child: enters the task, starts the program, and exits when the program does.
-fn supervise(plan: Plan<'_>, helper: nix::unistd::Pid) -> ! {
-    let started = enter_and_fork(&plan, helper);
-    let Plan { failure, status, stdin, .. } = plan;
-    drop(stdin);
-    match started {
-        Ok(program) => {
-            // EOF on this pipe tells the helper that the program has started.
-            drop(failure);
-            close_standard_streams();
-            let wait_status = wait(program.as_raw());
-            // If the helper is gone, the status is no longer needed.
-            let _ = File::from(status).write_all(&wait_status.to_ne_bytes());
-        }
-        // If this write fails, the helper mistakes this exit for the program's, and there is no other channel to report it on.
-        Err(error) => drop(File::from(failure).write_all(chain(&error).as_bytes())),
-    }
-    // SAFETY: exits this fork of the shim without running its cleanup.
-    unsafe { libc::_exit(0) }
-}
-
-/// Enters the task and forks the program. Returns the child's PID; its exec may still fail.
-fn enter_and_fork(plan: &Plan<'_>, helper: nix::unistd::Pid) -> Result<nix::unistd::Pid, StartError> {
+/// Runs in the entrant. Enters the task, except for its user and cgroup namespaces, which only the program enters, and forks the reaper.
+fn enter_and_fork(plan: &Plan<'_>) -> Result<Pid, SystemError> {
     let is_container = plan.spec.driver != Driver::RawExec;
-    plan.session.join()?;
-    plan.session.join_parent_in_other_hierarchies(getpid().as_raw().unsigned_abs())?;
     super::set_oom_score(&plan.spec.resources.oom_score_adj.to_string());
+    reaper::erase_command_line().context(|| "erase the helper's command line")?;
     if let Some(privileges) = &plan.privileges {
         privileges.apply_limits().context(|| "apply the task's limits")?;
     }
     // Processes in the task must not be able to inspect this copy of the agent binary.
-    nix::sys::prctl::set_dumpable(false).context(|| "protect the exec supervisor from other processes")?;
+    nix::sys::prctl::set_dumpable(false).context(|| "protect the session's reaper from other processes")?;
     // From here on, paths are resolved as the task sees them.
     let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET;
     if is_container {
-        namespaces |= CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP;
-    }
-    if is_container && plan.spec.has_user_namespace() {
-        namespaces |= CloneFlags::CLONE_NEWUSER;
+        namespaces |= CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS;
     }
     setns(plan.target.as_fd(), namespaces).context(|| "enter the task's namespaces")?;
-    // Set the parent-death signal after the change of credentials, which clears it.
-    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the exec supervisor to its helper")?;
-    if getppid() != helper {
-        return Err(StartError::Exec("the helper has ended".to_owned()));
-    }
-    let program = Program::resolve(&plan.spec, &plan.request)?;
     // SAFETY: this process has one thread.
-    match unsafe { fork() }.context(|| "fork the program")? {
-        ForkResult::Child => program.exec(plan),
+    match unsafe { fork() }.context(|| "fork the session's reaper")? {
+        ForkResult::Child => reaper::run(plan),
         ForkResult::Parent { child } => Ok(child),
     }
 }
 
-/// Closes this process's copies, so that the streams reach EOF when the program exits.
-fn close_standard_streams() {
-    for stream in 0..3 {
-        // SAFETY: this process does not use them again, except to close them on exit.
-        unsafe { libc::close(stream) };
-    }
+/// Gives the reaper the helper's OOM score in place of the task's, which the program has inherited through it.
+fn protect_from_oom_killer(reaper: i32) {
+    // Best effort, as for a shim: the reaper may have exited, and a sandbox may forbid the change.
+    drop(fs::read("/proc/self/oom_score_adj").and_then(|score| fs::write(format!("/proc/{reaper}/oom_score_adj"), score)));
 }
 
-fn wait(child: i32) -> i32 {
-    let mut status = 0;
-    loop {
-        // SAFETY: `status` lives during the call.
-        let ended = unsafe { libc::waitpid(child, &raw mut status, 0) };
-        if ended == child || io::Error::last_os_error().raw_os_error() != Some(libc::EINTR) {
-            return status;
+/// Returns the program's wait status, or `None` if the agent disconnects first.
+fn wait_for_program(control: &UnixStream, status: OwnedFd, stop_signals: &SignalFd) -> Result<Option<i32>, SystemError> {
+    let mut fds = [status.as_fd(), control.as_fd(), stop_signals.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+    while let Err(error) = poll(&mut fds, PollTimeout::NONE) {
+        if error != nix::Error::EINTR {
+            return Err(SystemError::new("wait for the program", error));
         }
     }
+    let mut wait_status = [0; 4];
+    Ok(match fds.map(|fd| fd.any().unwrap_or(false)) {
+        [true, ..] if File::from(status).read_exact(&mut wait_status).is_ok() => Some(i32::from_ne_bytes(wait_status)),
+        [false, true, _] => None,
+        // The reaper was killed along with the task, or the helper was told to stop and now kills the program.
+        _ => Some(libc::SIGKILL),
+    })
+}
+
+/// Exits a fork of the helper without running the helper's cleanup.
+fn exit_fork(code: i32) -> ! {
+    // SAFETY: the call takes a number, and does not return.
+    unsafe { libc::_exit(code) }
 }

@@ -11,6 +11,8 @@ use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 
 /// The highest capability number that fits in a set.
 const LAST_CAPABILITY: u32 = 63;
+/// `CAP_KILL`.
+const KILL: u32 = 5;
 /// `CAP_SYS_ADMIN`.
 const SYS_ADMIN: u32 = 21;
 /// The copy of `/proc/PID/status` in the shim's directory.
@@ -115,6 +117,13 @@ impl Privileges {
         }
         Ok(())
     }
+}
+
+/// Permanently becomes the user and group `id`, with no capability but `CAP_KILL`.
+pub(super) fn keep_only_kill(id: u32) -> nix::Result<()> {
+    let kill = 1 << KILL;
+    Privileges { uid: id, gid: id, groups: Vec::new(), inheritable: 0, permitted: kill, effective: kill, bounding: 0, ambient: 0, pid: 0 }
+        .assume()
 }
 
 fn prctl(option: i32, first: u64, second: u64) -> nix::Result<()> {

@@ -1,16 +1,15 @@
 //! Resolves an exec session's program in the task's file system and starts it with the task's privileges.
 
 use std::ffi::CString;
-use std::fs::File;
-use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use nix::errno::Errno;
+use nix::sched::{CloneFlags, setns};
 use nix::unistd::{Gid, Uid, chdir, dup2_stderr, dup2_stdin, dup2_stdout, execve, setgid, setgroups, setsid, setuid};
 
-use super::{Plan, terminal};
+use super::{Plan, exit_fork, terminal};
 use crate::command;
 use crate::enter::{EnterRequest, TERMINAL, send_descriptor};
 use crate::error::{Context, SystemError, chain};
@@ -38,8 +37,28 @@ pub(super) struct Program {
 }
 
 impl Program {
+    /// Runs in the reaper's child, which becomes the program.
+    pub(super) fn start(plan: &Plan<'_>) -> ! {
+        let error = match Self::enter_task(plan).map_err(StartError::from).and_then(|()| Self::resolve(&plan.spec, &plan.request)) {
+            Ok(program) => StartError::Exec(program.exec(plan)),
+            Err(error) => error,
+        };
+        plan.report_failure(&error);
+        exit_fork(127)
+    }
+
+    /// Enters the parts of the task that the reaper stays out of.
+    fn enter_task(plan: &Plan<'_>) -> Result<(), SystemError> {
+        plan.session.join()?;
+        if plan.spec.driver == Driver::RawExec {
+            return Ok(());
+        }
+        let user = if plan.spec.has_user_namespace() { CloneFlags::CLONE_NEWUSER } else { CloneFlags::empty() };
+        setns(plan.target.as_fd(), CloneFlags::CLONE_NEWCGROUP | user).context(|| "enter the task's namespaces")
+    }
+
     /// Resolves the command. Must run in the task's mount namespace.
-    pub(super) fn resolve(spec: &TaskSpec, request: &EnterRequest) -> Result<Self, StartError> {
+    fn resolve(spec: &TaskSpec, request: &EnterRequest) -> Result<Self, StartError> {
         let is_container = spec.driver != Driver::RawExec;
         let mut spec = spec.clone();
         let mut args = request.command.iter().cloned();
@@ -63,20 +82,15 @@ impl Program {
         })
     }
 
-    /// Executes the program. Runs in the supervisor's child and never returns.
-    pub(super) fn exec(self, plan: &Plan<'_>) -> ! {
-        let message = match self.prepare(plan) {
+    /// Executes the program. Returns only if that fails, with the reason.
+    fn exec(self, plan: &Plan<'_>) -> String {
+        match self.prepare(plan) {
             Err(error) => format!("prepare the process of command {:?}: {}", self.name, chain(&error)),
             Ok(()) => {
                 let errno = execve(&self.program, &self.argv, &self.envp).err().unwrap_or(Errno::EINVAL);
                 command::explain_exec_failure(&self.name, &self.path, errno as i32)
             }
-        };
-        if let Ok(failure) = plan.failure.try_clone() {
-            let _ = File::from(failure).write_all(message.as_bytes());
         }
-        // SAFETY: exits this fork of the shim without running its cleanup.
-        unsafe { libc::_exit(127) }
     }
 
     fn prepare(&self, plan: &Plan<'_>) -> Result<(), SystemError> {
@@ -103,7 +117,7 @@ impl Program {
         self.set_up_streams(plan)?;
         chdir(&self.work_dir).context(|| format!("change to {}", self.work_dir.display()))?;
         // Set the parent-death signal after the change of user, which clears it.
-        nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the program to its supervisor")?;
+        nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).context(|| "tie the program to its reaper")?;
         if plan.spec.no_new_privs { load_filter() } else { Ok(()) }
     }
 
