@@ -5,7 +5,7 @@ use floe_model::{Allocation, Nanos, Timestamp, task::ChangeScript};
 use floe_network::Attachment;
 use floe_runtime::TaskProcess;
 use floe_storage::disk::Excess;
-use floe_tasks::{CheckResult, Exit};
+use floe_tasks::{CheckResult, Exit, NodeShortage};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -70,8 +70,8 @@ pub(crate) enum Event {
         fatal: bool,
     },
     Exited(String, Exit),
-    /// The OOM killer has killed this many processes since the task started.
-    OomKills(String, u64),
+    /// The OOM killer has killed this many processes since the task started, the last perhaps for the node's memory.
+    OomKills(String, u64, Option<NodeShortage>),
     /// The result of the check with this ID.
     CheckCompleted(String, CheckResult),
     /// A request to remove the allocation's secret values from a text.

@@ -11,6 +11,7 @@
 //! | `handle.json` | shim | the `TaskHandle` |
 //! | `started.json` | shim | `Started`: the task's process |
 //! | `exit.json` | shim | `ExitStatus` |
+//! | `limit-ooms` | shim | after a kill, how often the task's own limit called the OOM killer |
 //! | `driver.json` | shim | the external driver that may hold resources for the task |
 //!
 //! Invariants: only `shim::main` and a [`Jail`] fork; no process is signalled by a bare PID; every mount lives in a mount namespace that is destroyed
@@ -32,6 +33,7 @@ mod logs;
 mod mount;
 mod mountinfo;
 mod namespaces;
+mod oom;
 mod options;
 mod orphans;
 mod preflight;
@@ -66,6 +68,7 @@ pub use error::{SystemError, chain};
 pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clean_up_external_tasks};
 pub use jail::{JAILED_VOLUME, Jail};
 pub use namespaces::HostNamespaces;
+pub use oom::{OomCounts, Reservation};
 pub use options::{ContainerOptions, JournalSpec};
 pub use orphans::{stop_gracefully, stop_orphans};
 pub use preflight::{Problem, image_preflight, preflight};

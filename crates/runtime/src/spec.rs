@@ -274,6 +274,7 @@ pub struct Resources {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cpus: Vec<u16>,
     /// OOM killer preference when the host runs out of memory, from 0 (neutral) to [`MAX_OOM_SCORE_ADJ`] (killed first).
+    /// A task that can exceed its reservation may get a higher one; see `crate::oom`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub oom_score_adj: u16,
 }

@@ -144,6 +144,8 @@ pub enum Input {
         task: String,
         /// How many since the task started.
         count: u64,
+        /// Set if the last was killed for the node's memory.
+        node_shortage: Option<crate::NodeShortage>,
     },
     /// A request to restart a task.
     Restart {
@@ -522,7 +524,9 @@ impl AllocMachine {
             Input::DownloadFailed { task, error, fatal } => {
                 return self.handle_exit(&task, now, |t| t.start_failed(events::download_failed(now, &error), fatal, now, jitter));
             }
-            Input::OomKills { task, count } => self.tasks.get_mut(&task).into_iter().for_each(|t| t.record_oom_kills(count, now)),
+            Input::OomKills { task, count, node_shortage } => {
+                self.tasks.get_mut(&task).into_iter().for_each(|t| t.record_oom_kills(count, node_shortage.as_ref(), now))
+            }
             Input::Exited { task, exit } => return self.handle_exit(&task, now, |t| t.exited(&exit, now, jitter)),
             Input::Restart { task, reason } if self.shutdown.is_none() => {
                 let scope = self.restart_scope(std::slice::from_ref(&task));

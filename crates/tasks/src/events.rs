@@ -93,6 +93,15 @@ pub(crate) const OOM_KILLS_DETAIL: &str = "oom_kills";
 /// The detail key of the time of the [`out_of_memory`] event that this one replaces.
 pub(crate) const PREVIOUS_DETAIL: &str = "previous_time";
 
+/// The detail key of a kill that was not for the task's own limit. Its value is [`NODE_CAUSE`].
+pub(crate) const OOM_CAUSE_DETAIL: &str = "oom_cause";
+pub(crate) const NODE_CAUSE: &str = "node";
+
+/// Whether the event reports a kill for the node's memory.
+pub fn is_node_shortage(event: &TaskEvent) -> bool {
+    event.details.get(OOM_CAUSE_DETAIL).is_some_and(|cause| cause == NODE_CAUSE)
+}
+
 /// The OOM killer has killed `count` processes since the task started.
 pub fn out_of_memory(now: Timestamp, count: u64, previous: Option<Timestamp>) -> TaskEvent {
     let total = if count > 1 { format!(" ({count} since the task started)") } else { String::new() };

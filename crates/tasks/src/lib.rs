@@ -24,4 +24,4 @@ pub mod task;
 
 pub use alloc::{Action, AllocMachine, Input};
 pub use checks::{Check, CheckResult};
-pub use task::{Exit, OomKills, Recovered};
+pub use task::{Exit, NodeShortage, OomKills, Recovered};

@@ -37,7 +37,7 @@ use floe_model::{
     JobType, Nanos, Task, TaskEvent, TaskState, Timestamp,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
 };
-pub use oom::OomKills;
+pub use oom::{NodeShortage, OomKills};
 pub use recover::Recovered;
 
 /// The delay after a failed start that the restart policy does not cover.
@@ -52,6 +52,8 @@ pub struct Exit {
     pub signal: i32,
     /// Whether the OOM killer killed any of its processes.
     pub oom_killed: bool,
+    /// Set if the last such kill was for the node's memory, and not for the task's limit.
+    pub node_shortage: Option<NodeShortage>,
     /// The exit time.
     pub at: Timestamp,
     /// An error that accompanied the exit.

@@ -80,9 +80,12 @@ export function explainAlloc(alloc: Alloc): Finding | undefined {
     if (!state.Events.some((event) => event.Type === "Started")) {
       return { cause, next: "The task has not started. Its events show each step.", link: { href, label: "Task events" } };
     }
-    const next = /OOM|out of memory/i.test(reason)
-      ? "Raise the task's memory, or find out why it grew."
-      : "Look for the error in its logs.";
+    const isForNode = state.Events.some((event) => event.DisplayMessage === reason && event.Details?.oom_cause === "node");
+    const next = isForNode
+      ? "The node ran out of memory. Limit the tasks beyond their reservation, or reserve what they use."
+      : /OOM|out of memory/i.test(reason)
+        ? "Raise the task's memory, or find out why it grew."
+        : "Look for the error in its logs.";
     return {
       cause,
       output: { alloc: alloc.ID, task },

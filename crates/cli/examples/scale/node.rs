@@ -137,7 +137,7 @@ impl History {
         let (mut client_status, mut description) = (AllocClientStatus::Running, "Tasks are running");
         if let Some(at) = self.stopped {
             task.push_event(events::killing(at, Nanos::from_secs(5), "alloc is being updated due to job update"));
-            task.push_event(events::terminated(&Exit { code: 0, signal: 0, oom_killed: false, error: None, at }));
+            task.push_event(events::terminated(&Exit { at, ..Exit::default() }));
             task.push_event(events::killed(at));
             (task.state, task.finished_at) = (TaskPhase::Dead, at);
             (client_status, description) = (AllocClientStatus::Complete, "All tasks have completed");

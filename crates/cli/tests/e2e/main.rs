@@ -102,6 +102,7 @@ mod messages;
 mod network_volumes;
 mod nix_jobs;
 mod nix_modules;
+mod node_memory;
 mod node_network;
 mod node_scaling;
 mod nodes;

@@ -199,7 +199,7 @@ pub(super) async fn resume_all(components: &Arc<Components>, registry: &Registry
                         state.running.insert(task.clone(), Arc::new(process));
                         Recovered::Running
                     }
-                    Attached::Exited(status) => Recovered::Exited(to_exit(&status)),
+                    Attached::Exited(status) => Recovered::Exited(to_exit(&status, &components.host.paths.shim(&alloc.id, &task))),
                     Attached::Lost { reason } => Recovered::Lost(reason),
                 };
                 state.recovered.insert(task, recovered);

@@ -92,13 +92,14 @@ impl Runner {
         self.tasks.running.insert(task.clone(), process.clone());
         let (alloc, events) = (self.alloc.clone(), self.mailbox.events.clone());
         let supervisors = join_all(self.steps.iter().filter_map(|step| step.supervise(&alloc, &task, &process, &events)));
-        let oom_kills = self.components.oom_kills.clone().watch(task.clone(), process.clone(), events.clone());
+        let mut oom_kills = self.components.oom_kills.watcher(alloc.clone(), task.clone(), process.clone());
         let (host, history) = (self.components.host.clone(), self.components.processes.history.clone());
         floe_node::spawn(async move {
             let exit = tokio::select! {
                 exit = process::wait(process) => exit,
-                never = join(supervisors, oom_kills).then(|_| pending()) => never,
+                never = join(supervisors, oom_kills.report(events.clone())).then(|_| pending()) => never,
             };
+            let exit = oom_kills.explain(exit);
             history.finish(&alloc.id, &task);
             let exit = exit_cause::add(exit, &alloc, &task, host.paths.alloc(&alloc.id)).await;
             setuid::report_created(&host, &alloc, &task, &events).await;

@@ -253,7 +253,7 @@ impl Runner {
                 self.dispatch(Input::Exited { task, exit });
                 crash::point("stop: the end is told");
             }
-            Event::OomKills(task, count) => self.dispatch(Input::OomKills { task, count }),
+            Event::OomKills(task, count, node_shortage) => self.dispatch(Input::OomKills { task, count, node_shortage }),
             Event::CheckCompleted(check, result) => self.handle_check_result(check, result),
             Event::Redact(text, reply) => drop(reply.send(self.redactor.redact(&text))),
             Event::GetChecks(reply) => drop(reply.send(self.check_results())),

@@ -6,7 +6,7 @@ use floe_model::{AllocId, Allocation, Timestamp};
 use floe_node::{clock, crash, paths::NodePaths};
 use floe_runtime::{Attached, SpawnError, TaskHandle, TaskProcess, TaskSpec, TaskStats, Zygote};
 use floe_tasks::Exit;
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 use tokio::io::{Interest, unix::AsyncFd};
 
 /// The result of a successful launch.
@@ -55,7 +55,7 @@ impl Processes {
             }
             Ok(Attached::Exited(mut status)) => {
                 self.history.add_short_run(alloc, task, started, status.usage.take());
-                Ok(exited(to_exit(&status)))
+                Ok(exited(to_exit(&status, &dir)))
             }
             Ok(Attached::Lost { reason }) => Ok(exited(lost(reason))),
             Err(error) => Err(LaunchError { message: floe_errors::chain(&error), fatal: false }),
@@ -79,12 +79,13 @@ impl Processes {
     }
 }
 
-/// Converts a runtime exit status for the state machine.
-pub(crate) fn to_exit(status: &floe_runtime::ExitStatus) -> Exit {
+/// Converts the exit status in the shim directory `dir` for the state machine.
+pub(crate) fn to_exit(status: &floe_runtime::ExitStatus, dir: &Path) -> Exit {
     let at = i64::try_from(status.finished_at_ns).ok().filter(|n| *n > 0).map_or_else(clock::now, Timestamp);
     // Report a signal as 128 plus its number, as shells do.
     let code = if status.signal == 0 { status.exit_code } else { 128 + status.signal };
-    Exit { code, signal: status.signal, oom_killed: status.oom_killed, at, error: status.error.clone() }
+    let node_shortage = status.oom_killed.then(|| super::oom::unwatched_shortage(dir)).flatten();
+    Exit { code, signal: status.signal, oom_killed: status.oom_killed, node_shortage, at, error: status.error.clone() }
 }
 
 /// Builds the result for a task that exited before the agent attached. `spawn` succeeded, so the task did start, shortly before now.
@@ -112,9 +113,9 @@ pub(crate) async fn wait(process: Arc<TaskProcess>) -> Exit {
     }
     crash::point("stop: the shim has ended");
     let status = floe_node::spawn_blocking(move || match process.try_exit() {
-        Some(status) => to_exit(&status),
+        Some(status) => to_exit(&status, &process.handle().dir),
         None => match floe_runtime::reattach(process.handle()) {
-            Ok(Attached::Exited(status)) => to_exit(&status),
+            Ok(Attached::Exited(status)) => to_exit(&status, &process.handle().dir),
             Ok(Attached::Lost { reason }) => lost(reason),
             Ok(Attached::Running(_)) => lost("the shim was reported as exited but is still running".to_owned()),
             Err(error) => lost(floe_errors::chain(&error)),

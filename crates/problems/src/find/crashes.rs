@@ -13,7 +13,7 @@ use floe_model::{
     problem::Severity,
 };
 use floe_state::State;
-use floe_tasks::OomKills;
+use floe_tasks::{OomKills, events::is_node_shortage};
 
 /// Two failures of one instance within this time are a loop.
 const LOOP_WINDOW: Nanos = Nanos::from_mins(30);
@@ -21,6 +21,9 @@ const LOOP_WINDOW: Nanos = Nanos::from_mins(30);
 const MIN_STABLE_TIME: Nanos = Nanos::from_secs(10);
 /// How many failed predecessors are examined.
 const MAX_PREDECESSORS: usize = 3;
+
+/// The symptom of a job whose kills are not for its own limit.
+const NODE_SHORTAGE: &str = "is killed because its node runs out of memory";
 
 /// One failed run of a task.
 pub(super) struct Failure<'a> {
@@ -30,6 +33,8 @@ pub(super) struct Failure<'a> {
     /// How long the task had run; `None` if it did not start.
     uptime: Option<Nanos>,
     pub(super) is_oom: bool,
+    /// Whether it was killed for the node's memory, and not for its own limit.
+    is_for_node: bool,
     message: &'a str,
 }
 
@@ -48,7 +53,10 @@ impl Failure<'_> {
         let memory = self.alloc.job.as_deref().and_then(|job| job.group(&self.alloc.task_group)?.task(self.task)?.resources.as_ref());
         let limit = memory.and_then(|resources| resources.memory_max_mb.filter(|max| *max > 0).or(resources.memory_mb)).unwrap_or(0);
         (finding.problem.alloc_id, finding.problem.task) = (self.alloc.id.clone(), self.task.to_owned());
-        if self.is_oom {
+        if self.is_for_node {
+            let advice = "The node's tasks use more memory than it has. Limit those beyond their reservation, or reserve what they use.";
+            finding.next(advice, format!("floe top -node {}", self.alloc.node_name))
+        } else if self.is_oom {
             finding.next(&format!("Raise the task's memory above {limit} MB, or find out why it grew."), job_command("logs", job))
         } else if self.uptime.is_some() {
             finding.next("Look for the error in its logs.", job_command("logs", job))
@@ -66,7 +74,7 @@ pub(super) fn failures(alloc: &Allocation) -> Vec<Failure<'_>> {
         for (position, e) in state.events.iter().enumerate() {
             let time = Timestamp(e.time);
             let uptime = Some(started.map_or(Nanos::ZERO, |started| time.since(started)));
-            let failure = |uptime, message| Failure { alloc, task, time, uptime, is_oom: false, message };
+            let failure = |uptime, message| Failure { alloc, task, time, uptime, is_oom: false, is_for_node: false, message };
             // A task that should keep running has failed even with exit code 0. The restart policy then acts on it.
             let is_restarted = || state.events.get(position + 1).is_some_and(|next| is_policy_event(&next.event_type));
             // Only the latest events are kept, so the request itself may be gone.
@@ -80,7 +88,7 @@ pub(super) fn failures(alloc: &Allocation) -> Vec<Failure<'_>> {
                 }
                 event::TERMINATED if !was_requested && (e.exit_code != 0 || e.signal != 0 || is_restarted()) => {
                     let is_oom = e.details.get("oom_killed").is_some_and(|killed| killed == "true");
-                    found.push(Failure { is_oom, ..failure(uptime, &e.display_message) });
+                    found.push(Failure { is_oom, is_for_node: is_node_shortage(e), ..failure(uptime, &e.display_message) });
                 }
                 event::DISK_EXCEEDED => found.push(failure(uptime, &e.display_message)),
                 event::DRIVER_FAILURE | event::SETUP_FAILURE | event::ARTIFACT_DOWNLOAD_FAILED => {
@@ -173,6 +181,7 @@ pub(super) fn check(state: &State, owner: &Job, job: &Job, now: Timestamp) -> Op
     }
     let Loop { alloc, last, is_repeated, retry_at } = loops.iter().max_by_key(|found| found.last.as_ref().map(|last| last.time))?;
     let (kind, symptom) = match last {
+        Some(Failure { is_for_node: true, .. }) => (Kind::OutOfMemory, NODE_SHORTAGE),
         Some(Failure { is_oom: true, .. }) => {
             (Kind::OutOfMemory, if *is_repeated { "keeps running out of memory" } else { "ran out of memory" })
         }
@@ -196,7 +205,12 @@ pub(super) fn check(state: &State, owner: &Job, job: &Job, now: Timestamp) -> Op
 pub(super) fn unrecovered_kill(state: &State, job: &Job) -> Option<String> {
     let down = latest_allocs(state, job).into_iter().filter(|alloc| has_history(alloc) && !alloc.is_healthy_now());
     let kill = down.filter_map(|alloc| failures(alloc).pop()).find(|failure| failure.is_oom)?;
-    Some(format!("Task {:?} ran out of memory on node {} at {}.", kill.task, kill.alloc.node_name, crate::text::time(kill.time)))
+    let (task, node, time) = (kill.task, &kill.alloc.node_name, crate::text::time(kill.time));
+    Some(if kill.is_for_node {
+        format!("Task {task:?} was killed at {time}, because node {node} ran out of memory.")
+    } else {
+        format!("Task {task:?} ran out of memory on node {node} at {time}.")
+    })
 }
 
 /// Finds a task that keeps running while its child processes are killed for lack of memory.
@@ -206,10 +220,15 @@ fn killed_children(owner: &Job, alloc: &Allocation, now: Timestamp) -> Option<Fi
     };
     let tasks = alloc.task_states.unpack();
     let (task, kills) = tasks.iter().find_map(|(name, task)| Some((name, OomKills::of(task).filter(is_loop)?)))?;
-    let summary = format!("Job {:?} keeps running out of memory", owner.id);
+    let shortage = tasks.get(task)?.events.get(kills.position).filter(|event| is_node_shortage(event));
+    let summary = format!("Job {:?} {}", owner.id, if shortage.is_some() { NODE_SHORTAGE } else { "keeps running out of memory" });
     let finding = Finding::new(Object::job(owner), Kind::OutOfMemory, Severity::Warning, &summary)
-        .cause(format!("Task {task:?} still runs on node {}, but its child processes are being killed.", alloc.node_name));
-    Some(Failure { alloc, task, time: kills.last, uptime: None, is_oom: true, message: "" }.advise(finding, owner))
+        .cause(format!("Task {task:?} still runs on node {}, but its child processes are being killed.", alloc.node_name))
+        .causes(shortage.map(|event| format!("{}.", event.display_message)));
+    Some(
+        Failure { alloc, task, time: kills.last, uptime: None, is_oom: true, is_for_node: shortage.is_some(), message: "" }
+            .advise(finding, owner),
+    )
 }
 
 /// Explains an allocation that ended without a task failure of its own.

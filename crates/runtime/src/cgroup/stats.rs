@@ -60,6 +60,34 @@ impl Cgroup {
         self.dir("memory").map(|dir| read_key(&dir.join(file), "oom_kill")).unwrap_or(0)
     }
 
+    /// How often the cgroup's own limit has called the OOM killer. `None` on v1, which does not count that.
+    pub(crate) fn limit_ooms(&self) -> Option<u64> {
+        let Layout::V2 { root } = self.layout else { return None };
+        Some(read_key(&root.join(&self.path).join("memory.events"), "oom"))
+    }
+
+    /// Anonymous and shared memory, which the kernel cannot drop.
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        let keys = match self.layout {
+            Layout::V2 { .. } => ["anon", "shmem"],
+            Layout::V1 { .. } => ["total_rss", "total_shmem"],
+        };
+        let text = self.dir("memory").and_then(|dir| fs::read_to_string(dir.join("memory.stat")).ok()).unwrap_or_default();
+        keys.iter().map(|key| find_key(&text, key)).sum()
+    }
+
+    /// The lowest memory limit of the cgroups above this one.
+    pub(crate) fn inherited_memory_limit(&self) -> u64 {
+        let file = match self.layout {
+            Layout::V2 { .. } => "memory.max",
+            Layout::V1 { .. } => "memory.limit_in_bytes",
+        };
+        let Some(dir) = self.dir("memory") else { return u64::MAX };
+        let above = dir.ancestors().skip(1).take(self.path.components().count());
+        // "max" reads as 0.
+        above.map(|dir| read_number(&dir.join(file))).filter(|bytes| *bytes > 0).min().unwrap_or(u64::MAX)
+    }
+
     fn v1_stats(&self) -> TaskStats {
         let read = |controller: &str, file: &str| self.dir(controller).map_or(0, |dir| read_number(&dir.join(file)));
         let [memory, times, quota] = [("memory", "memory.stat"), ("cpuacct", "cpuacct.stat"), ("cpu", "cpu.stat")]

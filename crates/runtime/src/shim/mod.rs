@@ -64,6 +64,7 @@ use crate::volumes::VolumeError;
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Keeps the OOM killer away from the shim, since it is the task that uses the memory.
 const SHIM_OOM_SCORE: &str = "-998";
+const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";
 
 /// Why a task could not be started. The messages are user-facing.
 #[derive(Debug, thiserror::Error)]
@@ -213,13 +214,16 @@ fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<Own
     spec.options.journal.iter().try_for_each(|journal| output.copy_to(journal))?;
     cgroup.create()?;
     cgroup.set_cpus(&spec.resources.cpus)?;
-    set_oom_score(&spec.resources.oom_score_adj.to_string());
+    let inherited_score = fs::read_to_string(OOM_SCORE_FILE).context(|| format!("read {OOM_SCORE_FILE}"))?;
+    set_oom_score(&crate::oom::initial_score(spec)?.to_string());
     enter_network_namespace(spec)?;
     let task = match spec.driver {
         Driver::Exec | Driver::Image => container::start(spec, dir, cgroup, &mut output, [stdout, stderr])?,
         Driver::RawExec => raw::start(spec, cgroup, stdout, stderr)?,
         Driver::External => external::start(spec, dir, cgroup, [stdout, stderr], ready)?,
     };
+    // A shim that may not go as low as it wants must not keep the task's score.
+    set_oom_score(&inherited_score);
     set_oom_score(SHIM_OOM_SCORE);
     let started = Started { task: task.task.clone(), shim: ProcessId::of(own_pid())?, started_at_ns: records::now_ns() };
     records::write(&dir.join(STARTED_FILE), &started)?;
@@ -238,13 +242,18 @@ fn enter_network_namespace(spec: &TaskSpec) -> Result<(), SystemError> {
 
 /// Sets this process's `oom_score_adj`. Best effort: without the privilege to lower it, the score stays unchanged.
 fn set_oom_score(score: &str) {
-    drop(fs::write("/proc/self/oom_score_adj", score));
+    drop(fs::write(OOM_SCORE_FILE, score));
 }
 
 /// Cleans up after the task, leaving only the state files. The exit status is written before the cgroup is removed, so that a later failure
 /// cannot lose it.
 fn finish(dir: &Path, cgroup: &Cgroup, mut status: ExitStatus) -> ExitCode {
     let killed = cgroup.kill_all(TrackedProcesses::default(), supervise::reap_orphans);
+    if status.oom_killed
+        && let Err(error) = crate::oom::record_limit_ooms(dir, cgroup)
+    {
+        log_error(&chain(&error));
+    }
     external::remove_task(dir, &mut status);
     let code = record_exit(dir, &status);
     let cleaned = killed.and_then(|()| cgroup.remove());

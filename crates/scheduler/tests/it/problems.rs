@@ -104,7 +104,7 @@ impl Cluster {
     /// Fails a job's allocations, whose task was killed for memory after `uptime` seconds.
     fn run_out_of_memory(&mut self, job: &str, uptime: i64) {
         let now = self.world.now;
-        let exit = Exit { code: 137, signal: 9, oom_killed: true, error: None, at: now };
+        let exit = Exit { code: 137, signal: 9, oom_killed: true, at: now, ..Exit::default() };
         let events = vec![events::started(now.plus(Nanos::from_secs(-uptime))), events::terminated(&exit)];
         let task = TaskState { state: TaskPhase::Dead, failed: true, finished_at: now, events, ..TaskState::default() };
         let updates = self.world.live_allocs(job).iter().map(|alloc| update(alloc, AllocClientStatus::Failed, task.clone())).collect();
@@ -170,6 +170,29 @@ fn repeated_kills_of_child_processes_are_a_problem_until_they_stop() {
         assert_eq!((cluster.titles(120).len(), cluster.kinds()), (expected.len(), expected));
     }
     assert_eq!(cluster.titles(2_400), ["Resolved: Job web keeps running out of memory"]);
+}
+
+#[test]
+fn a_kill_for_the_nodes_memory_is_not_blamed_on_the_tasks_limit() {
+    for is_child in [false, true] {
+        let mut cluster = Cluster::new(1);
+        cluster.submit(&service(1));
+        cluster.report_all("web", None);
+        let (alloc, now) = (cluster.world.find_alloc("web.g[0]"), cluster.world.now);
+        let exit = Exit { code: 137, signal: 9, oom_killed: true, at: now, ..Exit::default() };
+        let mut kill = if is_child { events::out_of_memory(now, 2, Some(now)) } else { events::terminated(&exit) };
+        floe_tasks::NodeShortage { beyond: vec!["workers/t".to_owned()], beyond_elsewhere: 0 }.explain(&mut kill);
+        let run = [events::started(now), kill];
+        let events = if is_child { run.to_vec() } else { [&run[..], &run[..], &run[..1]].concat() };
+        let task = TaskState { state: TaskPhase::Running, started_at: now, restarts: 2, events, ..TaskState::default() };
+        cluster.world.run(Command::UpdateAllocs { updates: vec![update(&alloc, AllocClientStatus::Running, task)] });
+        cluster.pass(if is_child { 120 } else { 9 });
+        let found = format!("{:?}", cluster.world.state.problems().collect::<Vec<_>>());
+        for part in ["is killed because its node runs out of memory", "beyond their reservation: workers/t", "floe top"] {
+            assert!(found.contains(part), "{part}: {found}");
+        }
+        assert!(!found.contains("Raise the task's memory"), "{found}");
+    }
 }
 
 #[test]

@@ -8,11 +8,14 @@ use floe_model::{
     container::compose::Compose,
     resources::DEFAULT_MEMORY_MB,
 };
+use std::collections::BTreeSet;
 
 /// A failure within this time after a kill is attributed to it.
 const CAUSE_WINDOW: Nanos = Nanos::from_secs(10);
 /// The exit code of a process that got SIGKILL, and of a shell that ran it.
 const KILLED_CODE: i32 = 137;
+/// How many tasks beyond their reservation an event names.
+const MAX_NAMED_TASKS: usize = 3;
 const MEMORY_KEY: &str = "resources.memory";
 
 /// The key that limits the task's memory, and its value.
@@ -27,6 +30,29 @@ pub(super) fn memory_limit(task: &Task) -> Option<(&'static str, i64)> {
     highest.filter(|_| resources.memory_max_mb != Some(-1))
 }
 
+/// A node that ran out of memory, and the tasks that then used more than they reserve.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeShortage {
+    /// Those in the namespace of the killed task, as `JOB/TASK`.
+    pub beyond: Vec<String>,
+    /// How many there were in other namespaces.
+    pub beyond_elsewhere: usize,
+}
+
+impl NodeShortage {
+    /// Marks the event of a kill as one for the node's memory.
+    pub fn explain(&self, event: &mut TaskEvent) {
+        let distinct: BTreeSet<_> = self.beyond.iter().cloned().collect();
+        let more = distinct.len().saturating_sub(MAX_NAMED_TASKS);
+        let mut names: Vec<_> = distinct.into_iter().take(MAX_NAMED_TASKS).collect();
+        names.extend((more > 0).then(|| format!("{more} more")));
+        names.extend((self.beyond_elsewhere > 0).then(|| format!("{} in other namespaces", self.beyond_elsewhere)));
+        let culprits = if names.is_empty() { String::new() } else { format!("; beyond their reservation: {}", names.join(", ")) };
+        event.display_message += &format!(" (the node ran out of memory{culprits})");
+        event.details.insert(events::OOM_CAUSE_DETAIL.to_owned(), events::NODE_CAUSE.to_owned());
+    }
+}
+
 /// The kills in a task's current run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OomKills {
@@ -37,7 +63,7 @@ pub struct OomKills {
     /// When the one before was noticed.
     pub previous: Option<Timestamp>,
     /// The index of the event.
-    position: usize,
+    pub position: usize,
 }
 
 impl OomKills {
@@ -57,7 +83,7 @@ impl OomKills {
 
 impl TaskMachine {
     /// Records that `count` processes were killed since the task started, unless that is known.
-    pub(crate) fn record_oom_kills(&mut self, count: u64, now: Timestamp) {
+    pub(crate) fn record_oom_kills(&mut self, count: u64, shortage: Option<&NodeShortage>, now: Timestamp) {
         let known = OomKills::of(&self.state);
         if !self.may_have_process() || known.is_some_and(|known| known.count >= count) {
             return;
@@ -65,15 +91,21 @@ impl TaskMachine {
         if let Some(known) = known {
             self.state.events.remove(known.position);
         }
-        self.push_kill(events::out_of_memory(now, count, known.map(|known| known.last)));
+        self.push_kill(events::out_of_memory(now, count, known.map(|known| known.last)), shortage);
     }
 
     pub(super) fn record_exit(&mut self, exit: &Exit) {
-        if exit.oom_killed { self.push_kill(events::terminated(exit)) } else { self.state.push_event(events::terminated(exit)) }
+        if exit.oom_killed {
+            self.push_kill(events::terminated(exit), exit.node_shortage.as_ref())
+        } else {
+            self.state.push_event(events::terminated(exit))
+        }
     }
 
-    fn push_kill(&mut self, mut event: TaskEvent) {
-        if let Some((key, mebibytes)) = self.memory_limit {
+    fn push_kill(&mut self, mut event: TaskEvent, shortage: Option<&NodeShortage>) {
+        if let Some(shortage) = shortage {
+            shortage.explain(&mut event);
+        } else if let Some((key, mebibytes)) = self.memory_limit {
             let origin = if (key, mebibytes) == (MEMORY_KEY, DEFAULT_MEMORY_MB) { ", the default of" } else { ", from" };
             event.display_message += &format!(" (its limit is {mebibytes} MiB{origin} {key})");
         }
@@ -85,7 +117,7 @@ impl TaskMachine {
         let is_recent = OomKills::of(&self.state).is_none_or(|kills| exit.at.since(kills.last) <= CAUSE_WINDOW);
         let is_cause = self.is_running() && !exit.is_success() && (is_recent || exit.code == KILLED_CODE);
         if exit.oom_killed && !is_cause {
-            self.record_oom_kills(1, exit.at);
+            self.record_oom_kills(1, exit.node_shortage.as_ref(), exit.at);
         }
         Exit { oom_killed: exit.oom_killed && is_cause, ..exit.clone() }
     }

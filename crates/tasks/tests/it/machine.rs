@@ -71,7 +71,7 @@ fn running_batch() -> AllocMachine {
 }
 
 fn oom_kills(count: u64) -> Input {
-    Input::OomKills { task: "a".to_owned(), count }
+    Input::OomKills { task: "a".to_owned(), count, node_shortage: None }
 }
 
 #[test]
@@ -99,6 +99,19 @@ fn an_exit_is_blamed_only_on_an_oom_kill_that_caused_it() {
         assert_eq!(task.events.iter().any(|e| e.display_message.contains("OOM Killed")), is_cause, "{case:?}");
         let reports = task.events.iter().filter(|e| e.event_type == event::OUT_OF_MEMORY).count();
         assert_eq!(reports, usize::from(noticed.is_some() || !is_cause), "{case:?}");
+    }
+}
+
+#[test]
+fn a_shortage_names_three_tasks_and_counts_the_rest() {
+    for (names, beyond_elsewhere, expected) in [
+        ("", 0, ""),
+        ("a/t a/t b/t c/t", 0, "; beyond their reservation: a/t, b/t, c/t"),
+        ("a/t b/t c/t d/t", 2, "; beyond their reservation: a/t, b/t, c/t, 1 more, 2 in other namespaces"),
+    ] {
+        let mut event = floe_model::TaskEvent::default();
+        floe_tasks::NodeShortage { beyond: names.split_whitespace().map(str::to_owned).collect(), beyond_elsewhere }.explain(&mut event);
+        assert_eq!(event.display_message, format!(" (the node ran out of memory{expected})"));
     }
 }
 

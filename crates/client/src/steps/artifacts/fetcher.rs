@@ -85,6 +85,9 @@ impl Fetcher {
             let destroyed = floe_runtime::destroy(&fetcher.shim_dir()).map_err(|e| floe_errors::chain(&e));
             let exit = result?;
             destroyed?;
+            if exit.node_shortage.is_some() {
+                return Err("the node ran out of memory while it fetched them".to_owned());
+            }
             if exit.oom_killed {
                 return Err(format!("unpacking them took more than {} MiB of memory", MEMORY_BYTES >> 20));
             }
@@ -114,7 +117,7 @@ impl Fetcher {
         match floe_runtime::reattach(&handle) {
             Ok(Attached::Running(process)) => Ok(Launched::Running(pipe, Arc::new(process))),
             Ok(Attached::Exited(status)) if status.error.is_none() && status.exit_code == 0 => {
-                Ok(Launched::Exited(process::to_exit(&status)))
+                Ok(Launched::Exited(process::to_exit(&status, &handle.dir)))
             }
             Ok(Attached::Exited(status)) => {
                 Err(status.error.unwrap_or_else(|| format!("it ended at once with exit code {}", status.exit_code)))

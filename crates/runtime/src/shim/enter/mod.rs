@@ -233,7 +233,7 @@ fn start_reaper(plan: &Plan<'_>) -> Result<Option<i32>, SystemError> {
 /// Runs in the entrant. Enters the task, except for its user and cgroup namespaces, which only the program enters, and forks the reaper.
 fn enter_and_fork(plan: &Plan<'_>) -> Result<Pid, SystemError> {
     let is_container = plan.spec.driver != Driver::RawExec;
-    super::set_oom_score(&plan.spec.resources.oom_score_adj.to_string());
+    super::set_oom_score(&crate::oom::initial_score(&plan.spec)?.to_string());
     reaper::erase_command_line().context(|| "erase the helper's command line")?;
     if let Some(privileges) = &plan.privileges {
         privileges.apply_limits().context(|| "apply the task's limits")?;
