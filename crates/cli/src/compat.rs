@@ -13,10 +13,10 @@ pub(crate) enum Release {
 /// The selected release, if any.
 pub(crate) fn selected() -> anyhow::Result<Option<Release>> {
     match &*std::env::var_os("FLOE_COMPAT").unwrap_or_default().to_string_lossy() {
-        "" => Ok(None),
+        "" | "0.5.0" => Ok(None),
         "0.1.0" => Ok(Some(Release::V0_1)),
         "0.4.0" => Ok(Some(Release::V0_4)),
-        other => bail!("FLOE_COMPAT is {other:?}: use 0.1.0 or 0.4.0"),
+        other => bail!("FLOE_COMPAT is {other:?}: use 0.1.0, 0.4.0 or 0.5.0"),
     }
 }
 
