@@ -5,8 +5,9 @@ use floe_control::cron::Schedule;
 use floe_model::{
     Job, Task, TaskGroup, Timestamp,
     app::mount_targets,
-    backup_policy::{BackupPolicy, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
+    backup_policy::{BackupPolicy, CSI_BACKUPS_SINCE, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
     container::image_setting,
+    data_directory::entry_for,
     data_volume::DataVolume,
     stage::STAGE_KEY,
     volume_operation::{VolumeKind, VolumeRef},
@@ -34,6 +35,11 @@ pub(crate) fn check(job: &Job, cluster_version: u32, now: Timestamp) -> Result<(
     if cluster_version < DATABASES_SINCE && job.uses_database_features() {
         return Err(format!("dumps, drills and shared named volumes need cluster version {DATABASES_SINCE}: upgrade all servers first"));
     }
+    if cluster_version < CSI_BACKUPS_SINCE && job.backs_up_csi_volumes() {
+        return Err(format!(
+            "backups of CSI volumes need cluster version {CSI_BACKUPS_SINCE}: upgrade all servers, and then run floe operator upgrade finalize"
+        ));
+    }
     match schedules(job).find(|(_, schedule)| schedule.as_ref().is_ok_and(|schedule| schedule.next_after(now).is_none())) {
         Some((group, _)) => Err(format!("group {group:?} -> backup: the schedule never fires again: check its year")),
         None => Ok(()),
@@ -50,7 +56,19 @@ pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
         )
     });
     let ended = cluster.stored(job).map(|stored| ended(job, stored)).unwrap_or_default();
-    unsaved.chain(ended).chain(unsaved_databases(job, cluster)).chain(conflicts(job, cluster)).take(MAX_WARNINGS).collect()
+    let left_out = job.task_groups.iter().flat_map(left_out_csi_volumes);
+    unsaved.chain(ended).chain(left_out).chain(unsaved_databases(job, cluster)).chain(conflicts(job, cluster)).take(MAX_WARNINGS).collect()
+}
+
+/// A block without `volumes` reads as if it covered everything. One with a list has chosen.
+fn left_out_csi_volumes(group: &TaskGroup) -> Vec<String> {
+    let Some(block) = group.backup.as_ref().filter(|block| block.volumes.is_empty()) else { return Vec::new() };
+    let (written, covered) = (DataVolume::with_csi(group, ""), block.covered(group, ""));
+    let entries: Vec<_> = written.iter().map(|volume| format!("{:?}", entry_for(group, volume))).collect();
+    let describe = |volume| {
+        format!("group {:?} -> backup: {volume} has no backup; to cover it too, set volumes = [{}]", group.name, entries.join(", "))
+    };
+    written.iter().filter(|volume| !covered.contains(volume)).map(describe).collect()
 }
 
 /// The volumes that the group mounts into the image of a well-known database. This is only for advice.
@@ -60,7 +78,7 @@ pub fn database_volumes(group: &TaskGroup) -> Vec<DataVolume> {
         let name = image_setting(task, "image").and_then(|image| image.rsplit('/').next()?.split([':', '@']).next());
         name.is_some_and(|name| IMAGES.contains(&name))
     };
-    let mut volumes = DataVolume::of_group(group, "");
+    let mut volumes = DataVolume::with_csi(group, "");
     volumes.retain(|volume| {
         group.tasks.iter().filter(is_database).flat_map(|task| mount_targets(group, task, volume)).any(|at| !at.has_files)
     });
@@ -108,7 +126,7 @@ fn conflicts(job: &Job, cluster: &Cluster<'_>) -> BTreeSet<String> {
     }
     let (own, others): (Vec<_>, Vec<_>) = cluster.state.backup_blocks().into_iter().partition(|(_, block)| block.job.key() == job.key());
     for (data, block) in wanted {
-        let has_name = |volume: &VolumeRef| volume.name == data.name && volume.is_named() == data.is_named;
+        let has_name = |volume: &VolumeRef| volume.is_named_by(&data);
         let nodes: BTreeSet<_> = own.iter().filter(|(volume, _)| has_name(volume)).map(|(volume, _)| &volume.node_id).collect();
         for (volume, other) in others.iter().filter(|(volume, _)| has_name(volume) && (nodes.is_empty() || nodes.contains(&volume.node_id)))
         {

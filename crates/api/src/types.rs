@@ -35,9 +35,9 @@ pub use rollout::{
 };
 pub use scaling::{JobScaleRequest, JobScaleStatus, ScalingPolicyListStub, TARGET_GROUP, TaskGroupScaleStatus};
 pub use volume_backups::{
-    BackupRepositoryStatus, VolumeAcceptRequest, VolumeAcceptResponse, VolumeBackup, VolumeBackupRequest, VolumeLocation,
+    BackupProbe, BackupRepositoryStatus, VolumeAcceptRequest, VolumeAcceptResponse, VolumeBackup, VolumeBackupRequest, VolumeLocation,
     VolumeMoveRequest, VolumeOperationDetails, VolumeOverview, VolumeProgress, VolumePurgeRequest, VolumeRestorePart, VolumeRestoreRequest,
-    VolumeSelector, VolumeSetMember,
+    VolumeSelector, VolumeSetMember, VolumeUpgradeDumpRequest,
 };
 pub use volumes::{HostVolumeDetails, HostVolumeRequest, HostVolumeResponse, HostVolumeStub};
 

@@ -92,7 +92,7 @@ pub(crate) async fn exec(
     let (alloc, asked_by) = (request.alloc, request.asked_by);
     tracing::info!(%alloc, %task, command = %name, terminal = request.terminal, by = %asked_by, "exec session started");
     let enter_request = EnterRequest { command: request.command, terminal: request.terminal };
-    let session = floe_node::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
+    let session = floe_node::spawn_blocking(move || start(&process, &enter_request, &exe, None)).await;
     let session = session.map_err(|e| NodeError::Failed(format!("run the command: {e}")))??;
     let (out, output) = mpsc::channel(OUTPUT_CAPACITY);
     floe_node::spawn(async move {
@@ -104,7 +104,8 @@ pub(crate) async fn exec(
     Ok(stream::unfold(output, |mut output| async move { Some((output.recv().await?, output)) }).boxed())
 }
 
-/// Runs a command inside a task, without input. Returns its exit code (`None` if it timed out) and the tail of its output.
+/// Runs a command inside a task, without input. Returns its exit code (`None` if it timed out) and the tail of its output, with a leading `": "`
+/// unless it is empty.
 ///
 /// # Errors
 /// If the command could not be started.
@@ -114,19 +115,32 @@ pub(crate) async fn run_with_timeout(
     exe: PathBuf,
     timeout: Duration,
 ) -> Result<(Option<i32>, String), String> {
-    run_piped(process, command, exe, timeout, None).await
+    let mut tail = Vec::new();
+    let keep_tail = |data: &[u8]| {
+        tail.extend_from_slice(data);
+        tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+    };
+    let code = run_piped(Unattended { process, command, timeout, pipe: None, network_of: None }, exe, keep_tail).await?;
+    let text = String::from_utf8_lossy(&tail);
+    Ok((code, if text.trim().is_empty() { String::new() } else { format!(": {}", text.trim()) }))
 }
 
-/// Like [`run_with_timeout`], but hands over one of the command's pipes.
-pub(crate) async fn run_piped(
-    process: Arc<TaskProcess>,
-    command: Vec<String>,
-    exe: PathBuf,
-    timeout: Duration,
-    pipe: Option<CommandPipe>,
-) -> Result<(Option<i32>, String), String> {
+/// A command that the agent runs by itself.
+pub(crate) struct Unattended {
+    pub(crate) process: Arc<TaskProcess>,
+    pub(crate) command: Vec<String>,
+    pub(crate) timeout: Duration,
+    /// The pipe that is handed over.
+    pub(crate) pipe: Option<CommandPipe>,
+    /// The task whose network the command gets in place of its own.
+    pub(crate) network_of: Option<Arc<TaskProcess>>,
+}
+
+/// Like [`run_with_timeout`], but passes the output to `read` as it arrives.
+pub(crate) async fn run_piped(run: Unattended, exe: PathBuf, mut read: impl FnMut(&[u8])) -> Result<Option<i32>, String> {
+    let Unattended { process, command, timeout, pipe, network_of } = run;
     let enter_request = EnterRequest { command, terminal: false };
-    let session = floe_node::spawn_blocking(move || start(&process, &enter_request, &exe)).await;
+    let session = floe_node::spawn_blocking(move || start(&process, &enter_request, &exe, network_of.as_deref())).await;
     let mut session = session.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
     pipe.into_iter().for_each(|pipe| session.hand_over(pipe));
     let no_input = ExecInput { stdin: Some(ExecData { data: Bytes::new(), close: true }), tty_size: None };
@@ -135,24 +149,13 @@ pub(crate) async fn run_piped(
         tokio::time::sleep(timeout).await;
         ExecInput::default()
     }));
-    let (out, output) = mpsc::channel(OUTPUT_CAPACITY);
+    let (out, mut output) = mpsc::channel(OUTPUT_CAPACITY);
     // If this future is dropped, the session still kills the command and reaps its helper.
     let running = floe_node::spawn(session.run(input.boxed(), out));
-    let tail = output_tail(output).await;
-    Ok((running.await.map_err(|error| error.to_string())?, tail))
-}
-
-/// The tail of the output with a leading `": "`, for appending to a message. Empty if there is no output.
-async fn output_tail(mut output: mpsc::Receiver<ExecOutput>) -> String {
-    let mut tail = Vec::new();
     while let Some(frame) = output.recv().await {
-        for data in [frame.stdout, frame.stderr].into_iter().flatten() {
-            tail.extend_from_slice(&data.data);
-            tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
-        }
+        [frame.stdout, frame.stderr].into_iter().flatten().for_each(|data| read(&data.data));
     }
-    let text = String::from_utf8_lossy(&tail);
-    if text.trim().is_empty() { String::new() } else { format!(": {}", text.trim()) }
+    running.await.map_err(|error| error.to_string())
 }
 
 /// The task that the request names, or else the allocation's only task.
@@ -204,8 +207,13 @@ impl OutputKind {
 }
 
 /// Blocks until the command is running.
-fn start(process: &TaskProcess, enter_request: &EnterRequest, exe: &std::path::Path) -> Result<Session, NodeError> {
-    let entered = process.enter(enter_request, exe).map_err(|error| match &error {
+fn start(
+    process: &TaskProcess,
+    enter_request: &EnterRequest,
+    exe: &std::path::Path,
+    network_of: Option<&TaskProcess>,
+) -> Result<Session, NodeError> {
+    let entered = process.enter_with_network(enter_request, exe, network_of).map_err(|error| match &error {
         EnterError::Command(_) | EnterError::Refused(_) => NodeError::Invalid(error.to_string()),
         EnterError::System(_) => NodeError::Failed(floe_errors::chain(&error)),
     })?;

@@ -4,6 +4,7 @@ use crate::{
     Error, Source,
     directories::normalize,
     hcl::{Block, list, string},
+    mount::Origin,
     node::{Fields, Node, Value},
     routes::Rules,
     yaml,
@@ -68,8 +69,17 @@ pub fn app_name(documents: &[Source]) -> Result<Option<String>, Error> {
     Ok(found)
 }
 
+/// A file calls its volume `db`, and the node `shop_db`. The node's name is taken too, and wins if it is also the file's for another.
+fn name_on_node<'a>(name: &'a str, volumes: &'a BTreeMap<String, Origin>) -> &'a str {
+    let is_on_node = volumes.values().any(|origin| matches!(origin, Origin::Volume(own) if own == name));
+    match volumes.get(name) {
+        Some(Origin::Volume(own)) if !is_on_node => own,
+        _ => name,
+    }
+}
+
 /// The `backup` block for `true`, a preset or a mapping. Without a dump command, only stopping the service makes any database consistent.
-pub(crate) fn backup(node: Node) -> Result<Option<Block>, Error> {
+pub(crate) fn backup(node: Node, volumes: &BTreeMap<String, Origin>) -> Result<Option<Block>, Error> {
     if let Some(preset) = node.str().ok().filter(|word| word.parse::<Database>().is_ok()) {
         return Ok(Some(Block::new("backup").with("database", string(preset))));
     }
@@ -80,8 +90,11 @@ pub(crate) fn backup(node: Node) -> Result<Option<Block>, Error> {
     };
     let default = if ["before", "database", "dump"].iter().any(|key| fields.has(key)) { "live" } else { "stop" };
     let mut block = Block::new("backup").with("consistency", string(fields.string("consistency")?.as_deref().unwrap_or(default)));
-    for key in ["schedule", "time_zone", "keep", "timeout", "task", "database", "dump_volume", "drill"] {
+    for key in ["schedule", "time_zone", "keep", "timeout", "task", "database", "drill"] {
         fields.string(key)?.into_iter().for_each(|value| block.set(key, string(&value)));
+    }
+    if let Some(name) = fields.string("dump_volume")? {
+        block.set("dump_volume", string(name_on_node(&name, volumes)));
     }
     for key in ["keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly", "keep_yearly"] {
         fields.parse(key, Node::number::<u32>)?.into_iter().for_each(|count| block.set(key, count));

@@ -83,7 +83,14 @@ pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<
         block.push(lifecycle::with_update_defaults(project.input, group.update, group.order, group.start_period));
     }
     let default = project.extension.backup.clone().filter(|_| group.writes_volumes && !outline.is_one_shot);
-    group.backup.or(default).map(extension::backup).transpose()?.flatten().into_iter().for_each(|backup| block.push(backup));
+    group
+        .backup
+        .or(default)
+        .map(|node| extension::backup(node, &project.volumes))
+        .transpose()?
+        .flatten()
+        .into_iter()
+        .for_each(|backup| block.push(backup));
     if group.needs_dollar {
         block.push(Block::new("meta").with(hcl::DOLLAR_KEY, string("$")).comment("Keeps the node from expanding a literal ${NAME}."));
     }

@@ -1,9 +1,6 @@
 //! A group's `backup` block: which volumes are backed up, when, how consistently, and for how long the backups are kept.
 
-use crate::{
-    Nanos, TaskGroup, app::mount_targets, data_volume::DataVolume, ids::alloc_index, job::PeriodicConfig, report::quoted,
-    volume::HOST_VOLUME,
-};
+use crate::{Nanos, TaskGroup, app::mount_targets, data_volume::DataVolume, job::PeriodicConfig, report::quoted};
 
 /// The cluster version that introduces `backup` blocks, volume operations and holds.
 pub const VOLUME_BACKUPS_SINCE: u32 = 14;
@@ -11,6 +8,10 @@ pub const VOLUME_BACKUPS_SINCE: u32 = 14;
 pub const DATABASES_SINCE: u32 = 16;
 /// The attribute of nodes that run the steps of dumps and drills, and keep what a restore replaces.
 pub const DATABASES_ATTRIBUTE: &str = "volumes.dumps";
+/// The cluster version that introduces backups of CSI volumes, and dumps by the image that a database is upgraded to.
+pub const CSI_BACKUPS_SINCE: u32 = 17;
+/// The attribute of nodes that probe a `backup` block, dump with another image's tools, and mount a CSI volume for an operation.
+pub const PROBES_ATTRIBUTE: &str = "volumes.probes";
 /// The kind of a dump that no preset has made.
 pub const CUSTOM_DUMP: &str = "custom";
 /// The schedule of a block that sets none.
@@ -40,7 +41,7 @@ wire! {
         /// A cron expression, or `manual`.
         "Schedule" schedule: String,
         "TimeZone" time_zone: String,
-        /// Labels of `volume` blocks and names of named volumes. Empty means all that the group writes.
+        /// Labels of `volume` blocks and names of named volumes. Empty means all node-local volumes that the group writes, or else its CSI volumes.
         "Volumes" volumes: Vec<String>,
         /// Keeps all backups of this age or less, such as `30d`.
         "Keep" keep: String,
@@ -137,8 +138,14 @@ impl BackupPolicy {
 
     /// The volumes of the named allocation that the block covers.
     pub fn covered(&self, group: &TaskGroup, alloc_name: &str) -> Vec<DataVolume> {
-        let mut volumes = DataVolume::of_group(group, alloc_name);
-        volumes.retain(|volume| self.volumes.is_empty() || self.volumes.iter().any(|entry| selects(entry, group, alloc_name, volume)));
+        let mut volumes = DataVolume::with_csi(group, alloc_name);
+        let has_only_csi = volumes.iter().all(|volume| volume.is_csi);
+        volumes.retain(|volume| {
+            let is_named_by = |entry: &String| selects(entry, group, alloc_name, volume);
+            // Beside other volumes, a block has always left out a CSI volume, which may be far larger than the repository.
+            let is_default = !volume.is_csi || has_only_csi || is_named_by(&self.dump_volume);
+            if self.volumes.is_empty() { is_default } else { self.volumes.iter().any(is_named_by) }
+        });
         volumes
     }
 
@@ -164,6 +171,12 @@ impl BackupPolicy {
 }
 
 impl crate::Job {
+    /// Whether the job needs [`CSI_BACKUPS_SINCE`].
+    pub fn backs_up_csi_volumes(&self) -> bool {
+        let covers_csi = |group: &TaskGroup| group.backup.iter().flat_map(|block| block.covered(group, "")).any(|volume| volume.is_csi);
+        self.task_groups.iter().any(|group| group.has_csi_volumes() && covers_csi(group))
+    }
+
     /// Whether the job needs [`DATABASES_SINCE`].
     pub fn uses_database_features(&self) -> bool {
         self.task_groups.iter().any(|group| group.backup.as_ref().is_some_and(BackupPolicy::uses_scratch))
@@ -176,7 +189,7 @@ pub fn selects(entry: &str, group: &TaskGroup, alloc_name: &str, volume: &DataVo
     if volume.is_named {
         return entry == volume.name;
     }
-    group.volumes.get(entry).is_some_and(|v| v.volume_type == HOST_VOLUME && v.source_of(alloc_index(alloc_name)) == volume.name)
+    group.volumes.get(entry).is_some_and(|request| volume.is_requested_by(request, alloc_name))
 }
 
 /// Parses `keep`: a whole number and a unit.

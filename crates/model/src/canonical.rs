@@ -101,6 +101,7 @@ fn fill_group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
         let main_tasks: Vec<&str> = group.tasks.iter().filter(|task| task.hook().is_none()).map(|task| task.name.as_str()).collect();
         backup.canonicalize(&main_tasks);
     }
+    crate::data_directory::fill_dump_volume(group);
     crate::disconnect::upgrade_legacy_fields(group);
     group.disconnect.iter_mut().for_each(block::disconnect);
     fill_disk_defaults(group.ephemeral_disk.get_or_insert_default());

@@ -3,7 +3,7 @@
 //! The Raft state machine calls these functions, so changing their results requires a new cluster version.
 
 use crate::{
-    Job, Nanos, Node, Task, TaskGroup, Value,
+    Job, Namespace, Nanos, Node, Task, TaskGroup, Value,
     bind_mount::BindMount,
     container::{
         blocks,
@@ -12,6 +12,7 @@ use crate::{
         network_volume::is_network_volume,
         requirements::is_volume,
     },
+    csi::{CSI, CsiUse},
     host_volume::{AccessMode, VolumeClaim},
     ids::alloc_index,
     validate::runs_images,
@@ -34,6 +35,8 @@ pub struct DataVolume {
     pub is_named: bool,
     /// Whether the job sets `sticky`.
     pub is_sticky: bool,
+    /// Whether this is a CSI volume, whose ID is the name. Only [`DataVolume::with_csi`] returns those.
+    pub is_csi: bool,
 }
 
 /// When an allocation may start on another node without its data.
@@ -62,12 +65,30 @@ impl DataVolume {
             }
         }
         found.extend(group.tasks.iter().flat_map(|task| written_named_volumes(task, alloc_name)).map(|name| ((true, name), false)));
-        found.into_iter().map(|((is_named, name), is_sticky)| Self { name, is_named, is_sticky }).collect()
+        found.into_iter().map(|((is_named, name), is_sticky)| Self { name, is_named, is_sticky, is_csi: false }).collect()
+    }
+
+    /// Like [`DataVolume::of_group`], followed by the CSI volumes that the allocation writes. A block device has no files to save.
+    pub fn with_csi(group: &TaskGroup, alloc_name: &str) -> Vec<Self> {
+        let has_written_files = |(label, request): &(&String, &VolumeRequest)| {
+            let usage = CsiUse::of(request, &Namespace::default(), alloc_name);
+            usage.is_some_and(|usage| usage.writes) && !request.is_block_device() && is_written(group, label, request)
+        };
+        let ids: BTreeSet<_> =
+            group.volumes.iter().filter(has_written_files).map(|(_, own)| own.source_of(alloc_index(alloc_name))).collect();
+        let csi = ids.into_iter().map(|name| Self { name, is_named: false, is_sticky: false, is_csi: true });
+        Self::of_group(group, alloc_name).into_iter().chain(csi).collect()
+    }
+
+    /// Whether a `volume` block of the named allocation asks for this volume.
+    pub fn is_requested_by(&self, request: &VolumeRequest, alloc_name: &str) -> bool {
+        let volume_type = if self.is_csi { CSI } else { HOST_VOLUME };
+        !self.is_named && request.volume_type == volume_type && request.source_of(alloc_index(alloc_name)) == self.name
     }
 
     /// The volumes that the named allocation writes, with their access modes. Equal volumes compare equal: none is marked as sticky.
     pub fn written(group: &TaskGroup, alloc_name: &str) -> Vec<(Self, AccessMode)> {
-        let volume = |name, is_named| Self { name, is_named, is_sticky: false };
+        let volume = |name, is_named| Self { name, is_named, is_sticky: false, is_csi: false };
         let host = group.volumes.iter().filter(|(label, request)| request.volume_type == HOST_VOLUME && is_written(group, label, request));
         let host = host.map(|(_, request)| (volume(request.source_of(alloc_index(alloc_name)), false), AccessMode::of(request)));
         let shared = shared_volumes(group);
@@ -96,7 +117,14 @@ impl DataVolume {
 
 impl fmt::Display for DataVolume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} volume {:?}", if self.is_named { "named" } else { "host" }, self.name)
+        let sort = if self.is_csi {
+            "CSI"
+        } else if self.is_named {
+            "named"
+        } else {
+            "host"
+        };
+        write!(f, "{sort} volume {:?}", self.name)
     }
 }
 

@@ -50,6 +50,7 @@ pub mod container;
 pub mod container_network;
 pub mod crash_loop;
 pub mod csi;
+pub mod data_directory;
 pub mod data_volume;
 pub mod declared;
 pub mod dependency;

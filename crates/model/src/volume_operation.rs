@@ -3,6 +3,7 @@
 use crate::{
     AllocId, Allocation, JobId, Namespace, NodeId, Timestamp, VolumeId,
     backup_policy::{BackupPolicy, Consistency},
+    csi::CsiKey,
     ids::short,
     scratch::Scratch,
 };
@@ -17,9 +18,14 @@ pub const PAUSE_ATTRIBUTE: &str = "volumes.pause";
 /// The first cluster version in which operations form sets, pause allocations, and wait for them to run again.
 pub const VOLUME_SETS_SINCE: u32 = 15;
 
+/// What the key of a CSI volume has in place of a node, since its backups and its hold follow it to every node.
+const ANY_NODE: &str = "csi";
+/// The start of the ID under which an operation claims a CSI volume, as if it were an allocation.
+const CLAIM_PREFIX: &str = "operation-";
+
 string_enum! {
-    /// A host volume from a client's configuration, one from the API, or a container's named volume.
-    pub enum VolumeKind { Static = "static", Dynamic = "dynamic", Named = "named" }
+    /// A host volume from a client's configuration, one from the API, a container's named volume, or a CSI volume.
+    pub enum VolumeKind { Static = "static", Dynamic = "dynamic", Named = "named", Csi = "csi" }
     /// What an operation does.
     pub enum OperationKind { Backup = "backup", Restore = "restore", Move = "move", Drill = "drill" }
     /// Whether an operation is in progress, or how it ended.
@@ -56,7 +62,7 @@ string_enum! {
 }
 
 wire! {
-    /// A volume on one node.
+    /// A volume on one node. For a CSI volume, that is the node that mounts it for an operation; a status or hold names none.
     #[derive(Eq)]
     pub struct VolumeRef {
         /// For a static volume, the namespace of the jobs that write it; empty if there is none.
@@ -140,6 +146,9 @@ wire! {
         /// The kind of dump that a backup makes in place of saving the files.
         #[serde(skip_serializing_if = "String::is_empty")]
         "Dump" dump: String,
+        /// Whether the dump is made by a later version's tools. The volume's own server may not load it, so its status ignores it.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "ForUpgrade" is_for_upgrade: bool,
         /// The task that has yet to load or check the backup.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Scratch" scratch: Option<Scratch>,
@@ -262,15 +271,51 @@ wire! {
 pub struct VolumeKey {
     /// The volume's node.
     pub node: NodeId,
-    /// The namespace of a named volume; `None` for a host volume.
+    /// The namespace of a named or CSI volume; `None` for a host volume.
     pub named_in: Option<Namespace>,
     /// The volume's name.
     pub name: String,
 }
 
+impl VolumeKey {
+    /// The key of a CSI volume.
+    pub fn of_csi((namespace, id): CsiKey) -> Self {
+        Self { node: ANY_NODE.into(), named_in: Some(namespace), name: id }
+    }
+
+    /// The CSI volume, if this is the key of one.
+    pub fn csi(&self) -> Option<CsiKey> {
+        Some((self.named_in.clone().filter(|_| self.node.as_str() == ANY_NODE)?, self.name.clone()))
+    }
+}
+
+/// The ID under which an operation claims a CSI volume.
+pub fn claimant(operation: &str) -> AllocId {
+    format!("{CLAIM_PREFIX}{operation}").into()
+}
+
+/// The operation behind the ID of a claim; `None` for an allocation's.
+pub fn claiming_operation(id: &AllocId) -> Option<&str> {
+    id.as_str().strip_prefix(CLAIM_PREFIX)
+}
+
 impl VolumeRef {
+    /// Whether this is a CSI volume.
+    pub fn is_csi(&self) -> bool {
+        self.kind == VolumeKind::Csi
+    }
+
+    /// The volume as its status and its hold name it. A CSI volume loses its node, so that the loss of that node does not concern it.
+    #[must_use]
+    pub fn lasting(&self) -> Self {
+        if self.is_csi() { Self { node_id: NodeId::default(), node_name: String::new(), ..self.clone() } } else { self.clone() }
+    }
+
     /// The volume's key.
     pub fn key(&self) -> VolumeKey {
+        if self.is_csi() {
+            return VolumeKey::of_csi((self.namespace.clone(), self.name.clone()));
+        }
         VolumeKey { node: self.node_id.clone(), named_in: self.is_named().then(|| self.namespace.clone()), name: self.name.clone() }
     }
 
@@ -281,12 +326,15 @@ impl VolumeRef {
 
     /// Whether a job means this volume by `data`.
     pub fn is_named_by(&self, data: &crate::data_volume::DataVolume) -> bool {
-        self.name == data.name && self.is_named() == data.is_named
+        self.name == data.name && self.is_named() == data.is_named && self.is_csi() == data.is_csi
     }
 }
 
 impl fmt::Display for VolumeRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_csi() {
+            return write!(f, "CSI volume {:?}", self.name);
+        }
         let node = if self.node_name.is_empty() { short(self.node_id.as_str()) } else { &self.node_name };
         write!(f, "{} volume {:?} on node {node}", if self.is_named() { "named" } else { "host" }, self.name)
     }

@@ -1,7 +1,11 @@
 //! The tags of a volume's snapshots. They are a stored format: the list of backups is read from them, also after the cluster is lost.
 
 use crate::repository::Snapshot;
-use floe_model::{Timestamp, ids::short, volume_operation::VolumeSet};
+use floe_model::{
+    Timestamp,
+    ids::short,
+    volume_operation::{VolumeRef, VolumeSet},
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -10,6 +14,14 @@ const VOLUME_TAG: &str = "floe-volume";
 const DUMP_TAG: &str = "floe-dump";
 /// The key of a tag that confirms a dump. restic also saves an input that was cut short.
 pub(crate) const CONFIRMS_KEY: &str = "confirms";
+/// The same for a dump that is restored only by its ID. Earlier builds take that for an unconfirmed one, and so never for the latest.
+pub(crate) const OFFERS_KEY: &str = "offers";
+/// The consistency of a dump that lacks damaged objects.
+pub const PARTIAL_DUMP: &str = "partial";
+/// The consistency of a dump that a user has brought.
+pub const IMPORTED_DUMP: &str = "imported";
+/// The consistency of a dump by the tools of the version that a database is upgraded to.
+pub const UPGRADE_DUMP: &str = "upgrade";
 pub(crate) const PRELIMINARY_TAG: &str = "preliminary";
 /// The key of a tag that marks another snapshot as incomplete. A client of an append-only store cannot change or delete that one.
 pub(crate) const INCOMPLETE_KEY: &str = "incomplete";
@@ -27,9 +39,11 @@ pub struct VolumeLabels {
     pub is_named: bool,
     /// Whether it is a dynamic host volume.
     pub is_dynamic: bool,
+    /// Whether it is a CSI volume.
+    pub is_csi: bool,
     /// The volume's name.
     pub name: String,
-    /// The name of its node, which is the snapshot's host.
+    /// The name of its node, which is the snapshot's host. It is not read back for a CSI volume, which has one history on all nodes.
     pub node_name: String,
     /// The ID of its node.
     pub node_id: String,
@@ -64,6 +78,8 @@ pub struct VolumeLabels {
 pub enum BackupState {
     /// It has the whole volume.
     Complete,
+    /// It is a partial or imported dump, or one for an upgrade. It is restored only by its ID, and displaces no other backup.
+    OnRequest,
     /// It is the first pass of a backup that stops the task.
     Preliminary,
     /// It lacks files that could not be read, or it is the marker that says so, or it is an unconfirmed dump.
@@ -93,8 +109,19 @@ fn value(snapshot: &Snapshot, key: &str) -> Option<String> {
 }
 
 impl VolumeLabels {
+    /// Whether this is a backup of a volume with the namespace, sort and name of `volume`, on any node.
+    pub fn has_name_of(&self, volume: &VolumeRef) -> bool {
+        self.namespace == volume.namespace.as_str() && self.sort_and_name() == (volume.is_named(), volume.is_csi(), &volume.name)
+    }
+
+    /// What tells the volumes of a namespace and a node apart. A static host volume may become a dynamic one.
+    pub fn sort_and_name(&self) -> (bool, bool, &str) {
+        (self.is_named, self.is_csi, &self.name)
+    }
+
     fn kind(&self) -> &'static str {
         match (self.is_named, self.is_dynamic) {
+            _ if self.is_csi => "csi",
             (true, _) => "named",
             (false, true) => "dynamic",
             (false, false) => "static",
@@ -146,8 +173,9 @@ impl VolumeLabels {
             namespace: value(snapshot, "namespace")?,
             is_named: kind == "named",
             is_dynamic: kind == "dynamic",
+            is_csi: kind == "csi",
             name: value(snapshot, "volume")?,
-            node_name: snapshot.hostname.clone(),
+            node_name: if kind == "csi" { String::new() } else { snapshot.hostname.clone() },
             node_id: optional("node"),
             job: optional("job"),
             consistency: optional("consistency"),
@@ -170,9 +198,12 @@ impl VolumeLabels {
 pub fn volume_backups(snapshots: &[Snapshot]) -> Vec<VolumeBackup> {
     let marked: Vec<String> = snapshots.iter().filter_map(|s| value(s, INCOMPLETE_KEY)).filter(|id| id.len() >= MIN_ID_LENGTH).collect();
     let confirmed: BTreeSet<_> = snapshots.iter().filter_map(|snapshot| value(snapshot, CONFIRMS_KEY)).collect();
+    let offered: BTreeSet<_> = snapshots.iter().filter_map(|snapshot| value(snapshot, OFFERS_KEY)).collect();
     let backup = |snapshot: &Snapshot| {
         let is_unconfirmed = value(snapshot, "dump").is_some() && !confirmed.contains(short(&snapshot.id));
-        let state = if is_unconfirmed
+        let state = if is_unconfirmed && offered.contains(short(&snapshot.id)) {
+            BackupState::OnRequest
+        } else if is_unconfirmed
             || value(snapshot, INCOMPLETE_KEY).is_some()
             || marked.iter().any(|id| snapshot.id.starts_with(id.as_str()))
         {
@@ -194,7 +225,9 @@ pub fn confirmations<'s>(snapshots: &'s [Snapshot], ids: &[&str]) -> Vec<&'s str
     for other in snapshots.iter().filter(|snapshot| !ids.contains(snapshot.id.as_str())) {
         dumps.remove(short(&other.id));
     }
-    let confirms = |snapshot: &&Snapshot| value(snapshot, CONFIRMS_KEY).is_some_and(|id| dumps.contains(id.as_str()));
+    let confirms = |snapshot: &&Snapshot| {
+        value(snapshot, CONFIRMS_KEY).or_else(|| value(snapshot, OFFERS_KEY)).is_some_and(|id| dumps.contains(id.as_str()))
+    };
     snapshots.iter().filter(confirms).map(|snapshot| snapshot.id.as_str()).collect()
 }
 

@@ -27,6 +27,8 @@ use crate::task::TaskProcess;
 
 /// Environment variable that selects helper mode. Its value is ignored.
 pub(crate) const HELPER_ENV: &str = "FLOE_ENTER";
+/// Environment variable with the shim directory of another task, whose network the program gets.
+pub(crate) const NETWORK_ENV: &str = "FLOE_ENTER_NETWORK";
 /// Maximum combined size of a command and its arguments.
 pub const MAX_ENTER_COMMAND_BYTES: usize = 64 * 1024;
 
@@ -114,6 +116,14 @@ impl TaskProcess {
     /// # Errors
     /// If the task has exited or the program cannot be started. Nothing is left behind then.
     pub fn enter(&self, request: &EnterRequest, exe: &Path) -> Result<EnterSession, EnterError> {
+        self.enter_with_network(request, exe, None)
+    }
+
+    /// Like [`Self::enter`], but in the network namespace of the task `other`, if there is one.
+    ///
+    /// # Errors
+    /// Also if that task has exited.
+    pub fn enter_with_network(&self, request: &EnterRequest, exe: &Path, other: Option<&Self>) -> Result<EnterSession, EnterError> {
         check(request)?;
         if self.has_ended() {
             return Err(EnterError::Refused("the task has ended".to_owned()));
@@ -124,6 +134,7 @@ impl TaskProcess {
         let ((stdout, stdout_write), (stderr, stderr_write)) = (pipe()?, pipe()?);
         let mut command = Command::new(exe);
         command.arg("shim").arg(&self.handle().dir).env_clear().env(HELPER_ENV, "1").current_dir("/");
+        command.envs(other.map(|other| (NETWORK_ENV, &other.handle().dir)));
         let helper =
             command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(stdout_write).stderr(stderr_write).spawn().context(operation)?;
         // `command` holds the child's ends, which must not stay open in this process.

@@ -27,6 +27,7 @@ mod enter;
 mod error;
 mod external;
 mod ids;
+mod image_data;
 mod jail;
 pub mod log_times;
 mod logs;

@@ -41,7 +41,8 @@ use std::collections::BTreeSet;
 /// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems; uploads; volume backups |
 /// | 15 | volume identities; backup sets |
 /// | 16 | apps |
-pub const CLUSTER_VERSION: u32 = 16;
+/// | 17 | backups of CSI volumes; dumps for an upgrade |
+pub const CLUSTER_VERSION: u32 = 17;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
 /// while the group's main tasks are active.
@@ -340,6 +341,8 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::RegisterJob(r) if r.job.backs_up_csi_volumes() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
+            Command::VolumeData(change) if change.needs_csi_backups() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
             Command::App(_) => APPS_SINCE,
             Command::RegisterJob(r) if r.job.uses_database_features() => floe_model::backup_policy::DATABASES_SINCE,
             Command::RegisterJob(r) if r.job.uses_alarm_features() => floe_model::traffic::ALARMS_SINCE,

@@ -8,6 +8,7 @@ use floe_model::{
     AllocId, Allocation, Node, NodeId, Sealed, StringMap, VariableKey,
     csi::{AttachmentState, CsiAttachment, CsiKey, CsiUse, CsiVolume},
     ids::short,
+    volume::VolumeRequest,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
@@ -38,7 +39,7 @@ pub enum CsiAction {
     Close,
     /// Removes the row. `force` drops the attachments of terminal allocations.
     Remove { force: bool },
-    /// An allocation claims the volume that its group requests under `label`.
+    /// An allocation claims the volume that its group requests under `label`, or an operation the volume that it works on.
     Claim { alloc: AllocId, label: String },
     /// A node has unmounted the volume for an allocation.
     Release { node: NodeId, alloc: AllocId },
@@ -102,6 +103,16 @@ impl State {
         self.nodes().filter_map(|node| node.csi_controller_plugins.get(plugin)?.controller.as_ref()).any(|info| info.attaches)
     }
 
+    /// The node of an allocation or operation that may claim a volume, and its request under `label`, if it has one.
+    pub fn csi_claimant(&self, id: &AllocId, label: &str) -> Option<(&NodeId, Option<(VolumeRequest, CsiUse)>)> {
+        if let Some((operation, volume)) = self.csi_operation(id) {
+            return Some((&volume.node_id, self.csi_use_of(operation, volume)));
+        }
+        let alloc = self.alloc(id).filter(|alloc| alloc.holds_resources())?;
+        let request = floe_model::disconnect::group_of(alloc).and_then(|group| group.volumes.get(label));
+        Some((&alloc.node_id, request.and_then(|request| Some((request.clone(), CsiUse::of(request, &alloc.namespace, &alloc.name)?)))))
+    }
+
     /// An allocation that needs the volume, whether or not it has claimed it yet.
     pub(crate) fn csi_user(&self, key: &CsiKey) -> Option<&Arc<Allocation>> {
         self.allocs().find(|alloc| alloc.holds_resources() && uses(alloc).iter().any(|used| used.key == *key))
@@ -130,6 +141,7 @@ impl State {
                     "is held by unreachable node {name}, and its plugin cannot detach it: power that node off, then run floe volume detach"
                 )
             }
+            Some(id) if self.csi_operation(id).is_some() => format!("is claimed by a backup or restore on node {name}"),
             Some(alloc) => format!("is claimed by allocation {} on node {name}", short(alloc.as_str())),
             None if attachment.error.is_empty() => format!("is being detached from node {name}"),
             None => format!("is being detached from node {name}: {}", attachment.error),

@@ -1,6 +1,6 @@
 //! The node-local volumes that the cluster knows, their users and backup policies, and which namespace may operate on them.
 //!
-//! Static volumes come from nodes, dynamic ones from their table, and named ones from claims and allocations. A static volume has no
+//! CSI volumes join them from `csi_data`. Static volumes come from nodes, dynamic ones from their table, and named ones from claims and allocations. A static volume has no
 //! namespace of its own: it belongs to the namespaces whose jobs claim or write it, or else to those that did last.
 //!
 //! Apply calls these functions, so changing their results requires a new cluster version.
@@ -212,12 +212,18 @@ impl State {
 
     /// One known volume.
     pub fn known_volume(&self, key: &VolumeKey) -> Option<KnownVolume> {
-        self.volumes_on(Some(&key.node)).remove(key)
+        if key.csi().is_some() { self.with_backups(self.known_csi_volumes()) } else { self.volumes_on(Some(&key.node)) }.remove(key)
     }
 
-    /// The known volumes of one node, or of all.
+    /// The CSI volumes, which [`State::known_volumes`] leaves out.
+    pub fn csi_data_volumes(&self) -> Vec<KnownVolume> {
+        self.with_backups(self.known_csi_volumes()).into_values().collect()
+    }
+
+    /// The node-local volumes of one node, or of all.
     pub(crate) fn volumes_on(&self, only: Option<&NodeId>) -> BTreeMap<VolumeKey, KnownVolume> {
         let is_wanted = |node: &NodeId| only.is_none_or(|only| only == node);
+        let is_local = |volume: &VolumeRef| !volume.is_csi() && is_wanted(&volume.node_id);
         let mut found = Inventory::default();
         for row in self.host_volumes().filter(|row| is_wanted(&row.node_id)) {
             found.add(self.dynamic_volume(row));
@@ -234,12 +240,12 @@ impl State {
                 found.add_claim(volume, claim);
             }
         }
-        for hold in self.volume_holds().filter(|hold| is_wanted(&hold.volume.node_id)) {
+        for hold in self.volume_holds().filter(|hold| is_local(&hold.volume)) {
             if self.node(&hold.volume.node_id).is_some() || found.volumes.contains_key(&hold.volume.key()) {
                 found.add_used(hold.volume.clone()).hold = Some(hold.clone());
             }
         }
-        for status in self.volume_statuses().filter(|status| is_wanted(&status.volume.node_id)) {
+        for status in self.volume_statuses().filter(|status| is_local(&status.volume)) {
             let may_exist = status.volume.is_named() && self.node(&status.volume.node_id).is_some();
             if may_exist || status.last_backup.is_some() || found.volumes.contains_key(&status.volume.key()) {
                 found.add_used(status.volume.clone()).status = Some(status.clone());
@@ -251,7 +257,11 @@ impl State {
             found.add_used(volume.clone());
         }
         found.assign_owners();
-        let mut volumes = found.volumes;
+        self.with_backups(found.volumes)
+    }
+
+    /// Adds the volumes' policies and running operations.
+    fn with_backups(&self, mut volumes: BTreeMap<VolumeKey, KnownVolume>) -> BTreeMap<VolumeKey, KnownVolume> {
         for (volume, policy) in self.volume_policies() {
             volumes.entry(volume.key()).and_modify(|known| known.policy = Some(policy));
         }
@@ -330,6 +340,9 @@ impl State {
                     VolumePolicy { job: job.clone(), group: group.clone(), alloc_name: alloc_name.clone(), policy: policy.clone() };
                 found.entry((volume.key(), key.clone(), group.clone())).or_insert((volume, policy));
             }
+            for (volume, policy) in self.csi_backup_blocks(job) {
+                found.entry((volume.key(), key.clone(), policy.group.clone())).or_insert((volume, policy));
+            }
         }
         found.into_values().collect()
     }
@@ -344,6 +357,10 @@ impl State {
         let is_match =
             |known: &KnownVolume| known.is_visible_in(query.namespace) && (known.volume.name == query.name || has_prefix(&known.volume.id));
         let mut matches: Vec<KnownVolume> = self.volumes_on(query.node).into_values().filter(is_match).collect();
+        // A name that a node-local volume has too keeps its meaning.
+        if query.node.is_none() && matches.iter().all(|known| known.volume.name != query.name) {
+            matches.extend(self.known_volume(&VolumeKey::of_csi((query.namespace.clone(), query.name.to_owned()))));
+        }
         let rank = |known: &KnownVolume| {
             let is_arriving = known.operation.as_ref().is_some_and(|op| !op.is_committed && op.volume.key() != known.volume.key());
             (
@@ -374,6 +391,5 @@ impl State {
 /// The `backup` block of the job's group, if it covers `volume`.
 pub(crate) fn covering_policy<'a>(job: &'a Job, group: &str, alloc_name: &str, volume: &VolumeRef) -> Option<&'a BackupPolicy> {
     let group = job.group(group)?;
-    let is_volume = |data: &DataVolume| data.is_named == volume.is_named() && data.name == volume.name;
-    group.backup.as_ref().filter(|policy| policy.covered(group, alloc_name).iter().any(is_volume))
+    group.backup.as_ref().filter(|policy| policy.covered(group, alloc_name).iter().any(|data| volume.is_named_by(data)))
 }

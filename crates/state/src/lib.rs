@@ -59,6 +59,7 @@ pub mod clock;
 pub mod command;
 pub mod content;
 pub mod csi;
+mod csi_data;
 mod declare;
 mod dependencies;
 pub mod digest;

@@ -3,6 +3,7 @@
 use crate::{State, host_volumes::PendingAlloc};
 use floe_model::{
     AllocClientStatus, Allocation, JobKey, NodeId,
+    csi::CsiUse,
     data_volume::mounted_named_volumes,
     disconnect::group_of,
     host_volume::VolumeClaim,
@@ -17,7 +18,7 @@ use std::{
     sync::Arc,
 };
 
-/// The host volumes and named volumes that `pending` would mount on `node`, writable or not.
+/// The volumes that `pending` would mount on `node`, writable or not.
 pub fn mounted_volumes(pending: PendingAlloc<'_>, node: &NodeId) -> Vec<VolumeKey> {
     let key = |named_in, name| VolumeKey { node: node.clone(), named_in, name };
     let requests = pending.group.volumes.values().filter(|request| request.volume_type == HOST_VOLUME);
@@ -28,10 +29,15 @@ pub fn mounted_volumes(pending: PendingAlloc<'_>, node: &NodeId) -> Vec<VolumeKe
         .iter()
         .flat_map(|task| mounted_named_volumes(task, pending.name))
         .map(|name| key(Some(pending.job.namespace.clone()), name));
-    host.chain(named).collect()
+    host.chain(named).chain(csi_volumes(pending)).collect()
 }
 
-/// The host volumes and named volumes that an allocation mounts.
+fn csi_volumes(pending: PendingAlloc<'_>) -> impl Iterator<Item = VolumeKey> {
+    let uses = pending.group.volumes.values().filter_map(move |request| CsiUse::of(request, &pending.job.namespace, pending.name));
+    uses.map(|used| VolumeKey::of_csi(used.key))
+}
+
+/// The volumes that an allocation mounts.
 pub fn mounted_by(alloc: &Allocation) -> Vec<VolumeKey> {
     let pending = alloc.job.as_deref().zip(group_of(alloc)).map(|(job, group)| PendingAlloc { job, group, name: &alloc.name });
     pending.map(|pending| mounted_volumes(pending, &alloc.node_id)).unwrap_or_default()
@@ -50,6 +56,9 @@ impl State {
 
     /// A hold that keeps `pending` from running on `node`.
     pub fn blocking_hold(&self, pending: PendingAlloc<'_>, node: &NodeId) -> Option<&Arc<VolumeHold>> {
+        if let Some(hold) = csi_volumes(pending).find_map(|key| self.volume_hold(&key)) {
+            return Some(hold);
+        }
         let first = VolumeKey { node: node.clone(), ..VolumeKey::default() };
         // Most nodes have no hold, and listing a group's named volumes takes longer than this lookup.
         self.volume_holds.range(first..).next().filter(|(key, _)| key.node == *node)?;
@@ -58,7 +67,8 @@ impl State {
 
     /// The allocations that mount a volume, including those that have ended.
     pub(crate) fn allocs_mounting<'a>(&'a self, key: &VolumeKey) -> impl Iterator<Item = &'a Arc<Allocation>> + use<'a> {
-        self.allocs_of_node(&key.node).filter(|alloc| mounted_by(alloc).contains(key)).collect::<Vec<_>>().into_iter()
+        let on_node = || self.allocs_of_node(&key.node).filter(|alloc| mounted_by(alloc).contains(key)).collect();
+        key.csi().map_or_else(on_node, |key| self.csi_users(&key)).into_iter()
     }
 
     /// The allocations that mount a volume, and have neither ended nor paused.

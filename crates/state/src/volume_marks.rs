@@ -28,6 +28,10 @@ impl State {
 
     /// The ID of the data that a volume should hold.
     pub fn data_id(&self, key: &VolumeKey) -> Option<&str> {
+        // A CSI volume that was created again under its ID is another one at its provider.
+        if let Some(key) = key.csi() {
+            return self.csi_volume(&key).map(|volume| volume.external_id.as_str());
+        }
         self.volume_mark(key)?.expected().map(|mark| mark.id.as_str())
     }
 

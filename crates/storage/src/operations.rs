@@ -7,6 +7,7 @@
 //! | [`backup`], [`fs_snapshot`] | save a volume, or a btrfs or ZFS snapshot of it |
 //! | [`restore`], [`swap`] | download a backup, and exchange it for the volume's content |
 //! | [`dump`] | saves and loads the dumps of databases |
+//! | [`probe`] | finds what would keep a backup from holding the data |
 //! | [`kept`] | keeps what a restore has replaced |
 //! | [`journal`] | records what has to be undone or deleted after a crash |
 
@@ -17,18 +18,20 @@ mod fs_snapshot;
 mod journal;
 mod kept;
 mod place;
+mod probe;
 mod restore;
 mod runner;
 mod swap;
 
-pub use dump::{CommandPipe, scratch_directory};
+pub use dump::{CommandError, CommandPipe, Invocation, scratch_directory};
 
 use crate::{
+    csi::Csi,
     transfer::VolumeCopy,
     volumes::{FormerMark, Ledger, VolumeDirs, VolumeSet},
 };
 use floe_api::rpc::{
-    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepBackup, StepCommand, StepRequest, StepResult, StepStatus, StepVolume,
+    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, StepBackup, StepRequest, StepResult, StepStatus, StepVolume,
     StepVolumeKind, VolumeStep,
 };
 use floe_model::{
@@ -37,6 +40,7 @@ use floe_model::{
 };
 use floe_node::{link::Link, paths::NodePaths};
 use floe_restic::{Repository, VolumeLabels};
+use floe_runtime::TaskProcess;
 use futures::future::BoxFuture;
 use journal::Journal;
 use place::Place;
@@ -51,8 +55,10 @@ const KEPT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_OPERATION_ID_BYTES: usize = 64;
 const NO_REPOSITORY: &str = "no backup repository is configured: add a backup block to this agent's configuration";
 
-/// Runs a command in a task. The error has the end of its output.
-pub type RunCommand = Box<dyn Fn(StepCommand, Option<CommandPipe>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+/// Runs a command in a task, and returns the warnings that it has printed.
+pub type RunCommand = Box<dyn Fn(Invocation) -> BoxFuture<'static, Result<String, CommandError>> + Send + Sync>;
+/// Lists the running tasks that mount a volume, with their names.
+pub type ListTasks = Box<dyn Fn(StepVolume) -> BoxFuture<'static, Vec<(String, Arc<TaskProcess>)>> + Send + Sync>;
 
 /// What the steps need from the node.
 pub struct NodeContext {
@@ -70,6 +76,10 @@ pub struct NodeContext {
     pub link: Link,
     /// Runs the commands of `backup` blocks.
     pub run_command: RunCommand,
+    /// Finds a volume's tasks.
+    pub tasks_of: ListTasks,
+    /// Mounts CSI volumes.
+    pub csi: Arc<Csi>,
 }
 
 /// Runs the steps that the leader requests.
@@ -135,6 +145,7 @@ impl VolumeOperations {
                 attributes.retain(|name, _| name != RESTIC_ATTRIBUTE && name != BACKUP_PROBLEM_ATTRIBUTE);
                 attributes.extend([(name.to_owned(), value), (STEPS_ATTRIBUTE.to_owned(), "true".to_owned())]);
                 attributes.insert(floe_model::backup_policy::DATABASES_ATTRIBUTE.to_owned(), "true".to_owned());
+                attributes.insert(floe_model::backup_policy::PROBES_ATTRIBUTE.to_owned(), "true".to_owned());
                 attributes.insert(floe_model::volume_operation::PAUSE_ATTRIBUTE.to_owned(), "true".to_owned());
             }
             is_changed
@@ -156,46 +167,56 @@ impl VolumeOperations {
     /// If this node has no such volume, or its path or data is unavailable.
     pub async fn path(&self, volume: &StepVolume) -> Result<PathBuf, String> {
         self.in_ledger(volume, Ledger::identify).await?;
-        Ok(self.place(volume).await?.path)
+        Ok(self.place("", volume).await?.path)
     }
 
     async fn run(&self, StepRequest { operation, volume, step }: &StepRequest, control: &Control) -> Result<StepResult, String> {
         let journal = Journal::new(self.context.dirs.data_dir(), operation);
         let nothing = |()| StepResult::default();
+        let warn = |warning| StepResult { warning, ..StepResult::default() };
+        let changeable_place = || control.cancellable(self.changeable_place(operation, volume));
         match step {
+            VolumeStep::Probe(command) => self.probe(volume, command.as_deref()).await.map(warn),
             VolumeStep::Measure => {
-                let place = self.place(volume).await?;
+                let place = self.place("", volume).await?;
                 let usage = blocking(move || place.usage()).await?;
                 Ok(StepResult { bytes: usage.bytes, files: usage.files, ..StepResult::default() })
             }
-            VolumeStep::Command(command) => control.cancellable((self.context.run_command)(command.clone(), None)).await.map(nothing),
+            VolumeStep::Command(command) => {
+                control.cancellable(async { Ok((self.context.run_command)(command.into()).await?) }).await.map(warn)
+            }
             VolumeStep::Snapshot => {
-                self.in_ledger(volume, Ledger::identify).await?;
-                fs_snapshot::create(self.place(volume).await?, journal).await.map(nothing)
+                self.identify(volume, "").await?;
+                fs_snapshot::create(control.cancellable(self.place(operation, volume)).await?, journal).await.map(nothing)
             }
             VolumeStep::Backup(step) => self.back_up(operation, volume, step, control).await,
             VolumeStep::Restore { snapshot } => {
-                restore::prepare(&self.repository()?, self.changeable_place(volume).await?, &journal, snapshot, false, control).await
+                restore::prepare(&self.repository()?, changeable_place().await?, &journal, snapshot, false, control).await
             }
             VolumeStep::StageDrill { snapshot } => {
-                restore::prepare(&self.repository()?, self.place(volume).await?, &journal, snapshot, true, control).await
+                // A drill leaves the volume alone, so a CSI volume is not mounted. Its copy is on the disk of the journal.
+                let place = match volume.kind {
+                    StepVolumeKind::Csi => Place::of_csi(volume, journal.directory()?.join("csi")),
+                    _ => self.place(operation, volume).await?,
+                };
+                restore::prepare(&self.repository()?, place, &journal, snapshot, true, control).await
             }
             VolumeStep::Load { load, check } => {
                 dump::load(&self.repository()?, journal, [load.as_deref(), check.as_deref()], &self.context.run_command, control)
                     .await
-                    .map(nothing)
+                    .map(warn)
             }
             VolumeStep::Reclaim { operation } => {
                 let earlier = check_id(operation).map(|()| operation.clone())?;
-                let place = self.changeable_place(volume).await?;
+                let place = changeable_place().await?;
                 Ok(StepResult { bytes: blocking(move || kept::reclaim(&journal, &earlier, &place.path)).await?, ..StepResult::default() })
             }
             VolumeStep::Swap => {
-                let result = restore::swap_in(self.repository(), self.changeable_place(volume).await?, journal.clone(), control).await?;
+                let result = restore::swap_in(self.repository(), changeable_place().await?, journal.clone(), control).await?;
                 self.mark_new_content(volume, journal).await.map(|()| result)
             }
             VolumeStep::CopyLive | VolumeStep::CopyFinal => {
-                let (copy, progress) = (self.copy(operation, self.changeable_place(volume).await?.path), control.progress());
+                let (copy, progress) = (self.copy(operation, changeable_place().await?.path), control.progress());
                 let pass = async { if *step == VolumeStep::CopyLive { copy.live(&progress).await } else { copy.finish(&progress).await } };
                 let copied = control.cancellable(pass).await?;
                 if *step == VolumeStep::CopyFinal {
@@ -205,7 +226,7 @@ impl VolumeOperations {
             }
             VolumeStep::Undo | VolumeStep::Finish | VolumeStep::Keep => self.end(operation, volume, journal, step).await.map(nothing),
             VolumeStep::Delete => {
-                let place = self.changeable_place(volume).await?;
+                let place = self.changeable_place("", volume).await?;
                 let delete = move || kept::discard(&journal, |kept| kept.volume == place.path).and_then(|_| place.delete_data());
                 self.in_ledger(volume, move |ledger, volume| ledger.remove(volume, delete)).await.map(nothing)
             }
@@ -218,18 +239,30 @@ impl VolumeOperations {
 
     async fn back_up(&self, operation: &str, volume: &StepVolume, step: &StepBackup, control: &Control) -> Result<StepResult, String> {
         let repository = self.repository()?;
-        let data_id = self.in_ledger(volume, Ledger::identify).await?;
+        let data_id = self.identify(volume, &step.external_id).await?;
         let mut labels = VolumeLabels { data_id, ..backup::labels(operation, volume, step, &self.context.node.borrow()) };
-        let place = self.place(volume).await?;
+        let place = control.cancellable(self.place(operation, volume)).await?;
         if let Some((kind, command)) = &step.dump {
             labels.dump.clone_from(kind);
-            return control.cancellable(dump::save(&repository, place, labels, command, &self.context.run_command, control)).await;
+            return control.cancellable(dump::save(&repository, place, labels, (command, step), &self.context.run_command, control)).await;
         }
         let journal = Journal::new(self.context.dirs.data_dir(), operation);
-        control.cancellable(backup::run(&repository, place, journal, (labels, step), control)).await
+        let mut result = control.cancellable(backup::run(&repository, place, journal, (labels, step), control)).await?;
+        if result.files == 0 && result.warning.is_empty() {
+            result.warning = self.bypass_warning(volume).await?;
+        }
+        Ok(result)
+    }
+
+    /// The ID of the volume's data. A CSI volume has no mark: it is the same on every node, and its provider identifies it.
+    async fn identify(&self, volume: &StepVolume, external_id: &str) -> Result<String, String> {
+        if volume.kind == StepVolumeKind::Csi { Ok(external_id.to_owned()) } else { self.in_ledger(volume, Ledger::identify).await }
     }
 
     async fn mark_new_content(&self, volume: &StepVolume, journal: Journal) -> Result<(), String> {
+        if volume.kind == StepVolumeKind::Csi {
+            return Ok(());
+        }
         let mark = move |ledger: &Ledger, volume: &VolumeRef| {
             if journal.load::<FormerMark>()?.is_none() {
                 journal.save(&ledger.former(volume)?)?;
@@ -248,6 +281,7 @@ impl VolumeOperations {
             StepVolumeKind::Static => (VolumeKind::Static, Default::default()),
             StepVolumeKind::Dynamic(id) => (VolumeKind::Dynamic, id.clone()),
             StepVolumeKind::Named => (VolumeKind::Named, Default::default()),
+            StepVolumeKind::Csi => (VolumeKind::Csi, Default::default()),
         };
         let volume = VolumeRef { namespace: namespace.clone(), name: name.clone(), kind, id, ..VolumeRef::default() };
         let ledger = self.context.ledger.clone();
@@ -258,6 +292,9 @@ impl VolumeOperations {
     async fn end(&self, operation: &str, volume: &StepVolume, journal: Journal, step: &VolumeStep) -> Result<(), String> {
         let is_undo = *step == VolumeStep::Undo;
         let keeps = *step == VolumeStep::Keep;
+        if volume.kind == StepVolumeKind::Csi {
+            self.reopen_csi_volume(operation, volume, &journal, is_undo).await?;
+        }
         fs_snapshot::delete(&journal).await?;
         let end = move |ledger: &Ledger, volume: &VolumeRef| {
             if is_undo {
@@ -275,10 +312,27 @@ impl VolumeOperations {
         };
         self.in_ledger(volume, end).await?;
         self.has_kept.notify_one();
+        if volume.kind == StepVolumeKind::Csi {
+            return self.context.csi.release_for(operation).await;
+        }
         let volumes = self.context.volumes.borrow().clone();
         let Ok(place) = Place::find(volume, &volumes, &NodePaths::new(self.context.dirs.data_dir())) else { return Ok(()) };
         let copy = self.copy(operation, place.path);
         if is_undo { copy.discard().await } else { copy.keep().await }
+    }
+
+    /// Mounts the volume again if a restore has work left in it, since a reboot ends the mount.
+    async fn reopen_csi_volume(&self, operation: &str, volume: &StepVolume, journal: &Journal, is_undo: bool) -> Result<(), String> {
+        let journal = journal.clone();
+        let Some(restore) = blocking(move || journal.load::<swap::Restore>()).await?.filter(swap::Restore::is_staged_inside) else {
+            return Ok(());
+        };
+        self.place(operation, volume).await?;
+        if !is_undo && restore.phase == swap::Phase::Swapped {
+            blocking(move || swap::remove_abandoned_staging(&restore)).await
+        } else {
+            Ok(())
+        }
     }
 
     fn copy(&self, operation: &str, target: PathBuf) -> VolumeCopy {
@@ -296,14 +350,19 @@ impl VolumeOperations {
         self.repository.borrow().clone().ok_or_else(|| NO_REPOSITORY.to_owned())
     }
 
-    async fn place(&self, volume: &StepVolume) -> Result<Place, String> {
+    /// Only a step of an `operation` finds a CSI volume, which stays mounted until that ends.
+    async fn place(&self, operation: &str, volume: &StepVolume) -> Result<Place, String> {
+        if volume.kind == StepVolumeKind::Csi && !operation.is_empty() {
+            let path = self.context.csi.mount_for(operation, (volume.namespace.clone(), volume.name.clone())).await?;
+            return Ok(Place::of_csi(volume, path));
+        }
         let (volumes, dirs) = (self.context.volumes.borrow().clone(), self.context.dirs.clone());
         let place = Place::find(volume, &volumes, &NodePaths::new(dirs.data_dir()))?;
         blocking(move || place.check(&dirs).map(|()| place)).await
     }
 
-    async fn changeable_place(&self, volume: &StepVolume) -> Result<Place, String> {
-        let (place, volumes) = (self.place(volume).await?, self.context.volumes.borrow().clone());
+    async fn changeable_place(&self, operation: &str, volume: &StepVolume) -> Result<Place, String> {
+        let (place, volumes) = (self.place(operation, volume).await?, self.context.volumes.borrow().clone());
         let repository = self.repository().ok().map(|repository| PathBuf::from(repository.location()));
         blocking(move || place.check_changeable(&volumes, repository.as_deref()).map(|()| place)).await
     }

@@ -23,7 +23,7 @@ const REFRESH_MS = 2000;
 
 async function load(selected: string): Promise<Row[]> {
   const [overviews, dynamic] = await Promise.all([
-    get("/v1/volumes/overview", { namespace: selected }),
+    get("/v1/volumes/overview", { namespace: selected, csi: true }),
     get("/v1/volumes", { namespace: selected, type: "host" }),
   ]);
   const byId = new Map(dynamic.map((volume) => [volume.ID, volume]));
@@ -65,6 +65,7 @@ function LastBackup({ overview }: Row): VNode {
   return (
     <>
       <Ago time={overview.LastBackupTime} /> <span class="muted">{overview.LastConsistency}</span>
+      {overview.LastWarning && <p class="muted">{overview.LastWarning}</p>}
       {overview.LastError && (
         <p>
           <Badge text="failed" /> {overview.LastError}
@@ -102,7 +103,8 @@ export function VolumesPage(): VNode {
                 { title: "State", cell: (row) => <State {...row} /> },
                 {
                   title: "Node",
-                  cell: ({ overview: { Volume } }) => <a href={links.node(Volume.NodeID)}>{Volume.NodeName || shortId(Volume.NodeID)}</a>,
+                  cell: ({ overview: { Volume } }) =>
+                    Volume.NodeID ? <a href={links.node(Volume.NodeID)}>{Volume.NodeName || shortId(Volume.NodeID)}</a> : "–",
                 },
                 { title: "Last backup", cell: (row) => <LastBackup {...row} /> },
                 { title: "Size", class: "wide number", cell: size },

@@ -1,11 +1,13 @@
 //! Validates a group's `backup` block. Admission parses its schedule.
 
 use floe_model::{
-    Job, Nanos, TaskGroup,
+    Job, Nanos, Task, TaskGroup,
     app::mount_targets,
-    backup_policy::{BackupPolicy, Consistency, parse_keep, selects},
+    backup_policy::{BackupPolicy, Consistency, Database, parse_keep, selects},
+    data_directory::{POSTGRES_18_PARENT, POSTGRES_DIRECTORY, entry_for, volume_at},
     data_volume::DataVolume,
     report::{Report, quoted},
+    volume::VolumeRequest,
 };
 
 pub(super) fn policy(report: &mut Report, job: &Job, group: &TaskGroup, policy: &BackupPolicy) {
@@ -38,7 +40,7 @@ fn dumps(report: &mut Report, group: &TaskGroup, policy: &BackupPolicy) {
         return report.error(reason);
     }
     match policy.dumped(group, "") {
-        None if has_dump => report.error("a dump stands for one volume that the block covers and the task mounts; name it in dump_volume"),
+        None if has_dump => report.error(unclear_dump_volume(group, task, policy)),
         Some(volume) if mount_targets(group, task, &volume).iter().any(|target| target.is_part) => {
             report
                 .error(format_args!("a dump would replace all of {volume}, but the task mounts a part; give the database its own volume"));
@@ -47,17 +49,48 @@ fn dumps(report: &mut Report, group: &TaskGroup, policy: &BackupPolicy) {
     }
 }
 
+/// Says which volumes a dump could stand for.
+fn unclear_dump_volume(group: &TaskGroup, task: &Task, policy: &BackupPolicy) -> String {
+    let describe = |volume: &DataVolume| {
+        let target = mount_targets(group, task, volume).into_iter().next()?;
+        Some(format!("{} at {}", quoted(&entry_for(group, volume)), quoted(&target.path)))
+    };
+    let mounts: Vec<_> = DataVolume::with_csi(group, "").iter().filter_map(describe).collect();
+    let mounts = if mounts.is_empty() { "none".to_owned() } else { mounts.join(" and ") };
+    let problem =
+        format!("a dump stands for one volume that the block covers and the task mounts; name it in dump_volume. The task has {mounts}");
+    // Changing only the tag to 18 leaves the volume at the old path, and Compose adds one for the image's new VOLUME.
+    let [old, new] = [POSTGRES_DIRECTORY, POSTGRES_18_PARENT].map(|directory| volume_at(group, task, directory));
+    match old.zip(new).filter(|(old, new)| old != new && policy.database == Some(Database::Postgres) && !task.env.contains_key("PGDATA")) {
+        Some((old, _)) => format!(
+            "{problem}. From version 18 on, PostgreSQL's image keeps its data below {POSTGRES_18_PARENT}, and not in {POSTGRES_DIRECTORY}: mount \
+             the volume there. For a new major version, also give the volume a new name, and run floe deploy -upgrade {}",
+            old.name
+        ),
+        None => problem,
+    }
+}
+
 fn volumes(report: &mut Report, group: &TaskGroup, policy: &BackupPolicy) {
     if !report.check_len("volumes", policy.volumes.len()) {
         return;
     }
-    let written = DataVolume::of_group(group, "");
+    let written = DataVolume::with_csi(group, "");
+    if group.volumes.values().any(VolumeRequest::is_block_device) && written.is_empty() {
+        return report.error("a block device has no files to back up; use attachment_mode \"file-system\", or remove the block");
+    }
     if written.is_empty() {
-        return report.error("the group writes no host volume or named volume, so there is nothing to back up; remove the block");
+        return report
+            .error("the group writes no host volume, named volume or CSI volume, so there is nothing to back up; remove the block");
+    }
+    let covered = policy.covered(group, "");
+    if let Some(twin) = covered.iter().find(|csi| csi.is_csi && covered.iter().any(|other| !other.is_csi && other.name == csi.name)) {
+        report
+            .error(format_args!("{twin} has the name of another volume that the block covers; rename one, or list one of them in volumes"));
     }
     for entry in policy.volumes.iter().filter(|entry| !written.iter().any(|volume| selects(entry, group, "", volume))) {
         report.error(format_args!(
-            "volumes: the group does not write a volume {}; give the label of a writable host volume block, or a named volume",
+            "volumes: the group does not write a volume {}; give the label of a writable volume block, or a named volume",
             quoted(entry)
         ));
     }

@@ -3,6 +3,7 @@
 use super::{ApiClient, ApiError, Body, decode};
 use crate::{
     route::{Endpoint, endpoint},
+    types::{VolumeBackup, VolumeSelector},
     uploads::BlobStatus,
 };
 use floe_model::upload::Blob;
@@ -23,5 +24,15 @@ impl ApiClient {
         let body = Body { content_type: "application/octet-stream", bytes: chunk.into() };
         let response = self.send(Method::PUT, &path, &query, Some(body), Some(CHUNK_TIMEOUT)).await?;
         Ok(decode::<BlobStatus>(&path, response).await?.value.offset)
+    }
+
+    /// Stores a blob that was sent as a dump of a volume. There is no deadline, because the server writes it to the backup repository.
+    ///
+    /// # Errors
+    /// As [`ApiClient::get`].
+    pub async fn import_dump(&self, volume: &VolumeSelector, digest: &str) -> Result<VolumeBackup, ApiError> {
+        let path = endpoint::ImportVolumeDump.path();
+        let response = self.send(Method::PUT, &path, &[("digest", digest.to_owned())], Some(Body::json(&path, volume)?), None).await?;
+        Ok(decode(&path, response).await?.value)
     }
 }

@@ -54,6 +54,9 @@ pub struct CsiClaim {
     pub external_id: String,
     /// The create index of the attachment, or `None` if it has not been attached yet.
     pub attachment: Option<u64>,
+    /// In a list, whether the claim is that of a backup or restore that has not ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_running_operation: bool,
 }
 
 impl CsiClaim {
@@ -65,6 +68,7 @@ impl CsiClaim {
             plugin_id: volume.plugin_id.clone(),
             external_id: volume.external_id.clone(),
             attachment: (attachment.state == AttachmentState::Attached).then_some(attachment.create_index),
+            is_of_running_operation: false,
         }
     }
 }

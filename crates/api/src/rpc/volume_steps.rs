@@ -48,11 +48,18 @@ pub enum StepVolumeKind {
     Dynamic(VolumeId),
     /// A container's named volume.
     Named,
+    /// A CSI volume, which the node mounts for the operation.
+    Csi,
 }
 
 impl fmt::Display for StepVolume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} volume {:?}", if self.kind == StepVolumeKind::Named { "named" } else { "host" }, self.name)
+        let sort = match self.kind {
+            StepVolumeKind::Static | StepVolumeKind::Dynamic(_) => "host",
+            StepVolumeKind::Named => "named",
+            StepVolumeKind::Csi => "CSI",
+        };
+        write!(f, "{sort} volume {:?}", self.name)
     }
 }
 
@@ -108,6 +115,8 @@ pub enum VolumeStep {
         /// The restore that replaced it.
         operation: String,
     },
+    /// Warns of what would keep a backup from holding the data. It runs a preset's probe, if there is one, and belongs to no operation.
+    Probe(Option<Box<StepCommand>>),
 }
 
 /// A command to run in a task.
@@ -152,6 +161,15 @@ pub struct StepBackup {
     /// Whether the backup expires once its stage is removed.
     #[serde(default)]
     pub is_temporary: bool,
+    /// The command that dumps what is not damaged, if that of `dump` exits with an error.
+    #[serde(default)]
+    pub salvage: Option<Box<StepCommand>>,
+    /// The allocation and the task in whose network the command of `dump` runs, if not in its own.
+    #[serde(default)]
+    pub network_of: Option<(AllocId, String)>,
+    /// For a CSI volume, the ID that its provider gave it.
+    #[serde(default)]
+    pub external_id: String,
 }
 
 /// The state of a step.

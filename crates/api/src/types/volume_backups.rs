@@ -1,6 +1,6 @@
 //! Backups, restores and moves of volumes.
 //!
-//! A volume's kind is `static`, `dynamic` or `named`. A time that has not occurred is the zero time.
+//! A volume's kind is `static`, `dynamic`, `named` or `csi`. A time that has not occurred is the zero time.
 
 use floe_model::{JobId, Namespace, NodeId, Timestamp, VolumeId, wire};
 
@@ -43,6 +43,9 @@ wire! {
         "LastConsistency" last_consistency: String,
         /// The error of the last backup; empty if it succeeded.
         "LastError" last_error: String,
+        /// What the last successful backup lacks, or a restore of it will.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "LastWarning" last_warning: String,
         /// Why no allocation may mount the volume; empty if there is no hold.
         "Hold" hold: String,
         /// Whether this is the old copy that a move or restore left behind.
@@ -62,6 +65,22 @@ wire! {
         "Volume" volume: VolumeSelector,
         /// `live`, `stop` or `snapshot`. The default is that of the job's `backup` block, or `live`.
         "Consistency" consistency: String,
+    }
+
+    /// Starts a backup whose dump is made with the tools of another version of the database's job.
+    #[non_exhaustive]
+    pub struct VolumeUpgradeDumpRequest {
+        "Volume" volume: VolumeSelector,
+        /// The version that is going to load the dump.
+        "Job" job: Option<floe_model::Job>,
+        /// The app of that job, whose secrets it reads.
+        "App" app: String,
+    }
+
+    /// What would keep a job's backups from holding its data.
+    #[non_exhaustive]
+    pub struct BackupProbe {
+        "Warnings" warnings: Vec<String>,
     }
 
     /// A further volume of a restore.

@@ -39,6 +39,9 @@ pub(crate) struct DeployArgs {
     /// Upgrade a database: stop the app's other jobs, and load a new dump of this volume into the one that the file has in its place
     #[arg(long, value_name = "VOLUME", conflicts_with_all = ["from", "jobs", "preserve_counts"])]
     pub(crate) upgrade: Option<String>,
+    /// With -upgrade or -from, go on after errors in the load of a dump, and list them
+    #[arg(long)]
+    pub(crate) ignore_errors: bool,
     /// Nix system to build for, such as aarch64-linux [default: that of most nodes]
     #[arg(long, value_name = "SYSTEM")]
     pub(crate) system: Option<String>,

@@ -8,7 +8,7 @@ pub(crate) struct VolumeSelectArgs {
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// The volume's type, if the name is ambiguous
-    #[arg(long = "type", value_name = "TYPE", value_parser = ["static", "dynamic", "named"])]
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["static", "dynamic", "named", "csi"])]
     pub(crate) kind: Option<String>,
 }
 
@@ -42,6 +42,9 @@ pub(crate) struct VolumeBackupsArgs {
     pub(crate) volume: Option<String>,
     #[command(flatten)]
     pub(crate) select: VolumeSelectArgs,
+    /// Also list the dumps that are restored only by their ID: partial and imported ones, and those for an upgrade
+    #[arg(long)]
+    pub(crate) all: bool,
     /// Show full IDs
     #[arg(long)]
     pub(crate) verbose: bool,
@@ -60,6 +63,12 @@ pub(crate) struct VolumeRestoreArgs {
     /// Backup ID or ID prefix; the default is the latest
     #[arg(long, value_name = "ID")]
     pub(crate) backup: Option<String>,
+    /// Load this dump into the volume of a database, in place of a backup; - reads standard input
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["backup", "to", "undo"])]
+    pub(crate) file: Option<std::path::PathBuf>,
+    /// Go on after errors in the load of a dump, and list them
+    #[arg(long, conflicts_with = "undo")]
+    pub(crate) ignore_errors: bool,
     /// Restore to the volume of this name, which is created if it does not exist
     #[arg(long, value_name = "NAME")]
     pub(crate) to: Option<String>,

@@ -85,6 +85,30 @@ pub(crate) async fn push(client: &ApiClient, push: Push) -> anyhow::Result<Pushe
     Ok(Pushed { digest, sent_blobs: sent.blobs.len(), sent_bytes: sent.bytes.min(total_bytes), total_blobs, total_bytes })
 }
 
+/// Sends a blob that belongs to no upload, from where an earlier attempt has stopped.
+pub(crate) async fn send_alone(client: &ApiClient, local: LocalBlob) -> anyhow::Result<()> {
+    let (local, mut progress, mut stalled) = (Arc::new(local), Progress::new(), 0);
+    let mut offset = 0;
+    while offset < local.blob.size {
+        let (sender, mut chunks) = tokio::sync::mpsc::channel(2);
+        let (source, start) = (local.clone(), offset);
+        let reader = tokio::task::spawn_blocking(move || read_chunks(&source, start, |chunk| sender.blocking_send(chunk).is_ok()));
+        while let Some(chunk) = chunks.recv().await {
+            let send = async || client.send_chunk(&local.blob, chunk.offset, chunk.data.clone(), chunk.is_gzip).await;
+            offset = super::volume::patiently(send, |error| output::note(&format!("Waiting for the cluster: {error}"))).await?;
+            progress.waiting(format!("sending {}: {} of {}", local.label, output::bytes(offset), output::bytes(local.blob.size)));
+            if offset != chunk.offset + chunk.length {
+                chunks.close();
+                break;
+            }
+        }
+        reader.await?.with_context(|| format!("read {}", local.label))?;
+        stalled += u32::from(offset <= start);
+        anyhow::ensure!(stalled < MAX_STALLED_ROUNDS, "the server keeps asking for the same data");
+    }
+    Ok(())
+}
+
 struct Sent {
     progress: Progress,
     blobs: BTreeSet<String>,

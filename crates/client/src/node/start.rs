@@ -321,6 +321,7 @@ async fn open_volumes(
 async fn volume_operations(components: &Components, registry: &Registry, dirs: VolumeDirs) -> Arc<VolumeOperations> {
     let Components { host, link, host_volumes, .. } = components;
     let (registry, exe) = (registry.clone(), host.config.exe.clone());
+    let allocs = registry.clone();
     let context = NodeContext {
         exe: exe.clone(),
         dirs,
@@ -328,7 +329,9 @@ async fn volume_operations(components: &Components, registry: &Registry, dirs: V
         ledger: components.ledger.clone(),
         node: host.node.clone(),
         link: link.clone(),
-        run_command: Box::new(move |command, pipe| Box::pin(volume_commands::run(registry.clone(), exe.clone(), command, pipe))),
+        run_command: Box::new(move |invocation| Box::pin(volume_commands::run(registry.clone(), exe.clone(), invocation))),
+        tasks_of: Box::new(move |volume| Box::pin(volume_commands::tasks_of(allocs.clone(), volume))),
+        csi: components.csi.clone(),
     };
     VolumeOperations::new(context, host.config.backup.clone()).await
 }

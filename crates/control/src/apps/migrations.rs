@@ -38,8 +38,18 @@ pub fn volumes(state: &State, app: &str, migration: &Job) -> BTreeSet<VolumeKey>
             groups.any(|group| floe_model::data_volume::DataVolume::of_group(group, &claim.alloc_name).iter().any(|own| own.matches(claim)))
         });
         found.extend(claims.map(|claim| state.claimed_volume(claim).key()));
+        found.extend(saved_csi_volumes(job));
     }
     found
+}
+
+/// A CSI volume has no volume claim. Only one with a `backup` block has dumps that a migration must not overlap.
+fn saved_csi_volumes(job: &Job) -> Vec<VolumeKey> {
+    let instances =
+        job.task_groups.iter().filter(|group| group.has_csi_volumes()).flat_map(|group| (0..group.count()).map(move |n| (group, n)));
+    let covered =
+        instances.flat_map(|(group, index)| group.backup.iter().flat_map(move |block| block.covered(group, &format!("[{index}]"))));
+    covered.filter(|volume| volume.is_csi).map(|volume| VolumeKey::of_csi((job.namespace.clone(), volume.name))).collect()
 }
 
 /// Whether the volume was restored, after the migration's run at `index`, from a backup that lacks it.
@@ -51,7 +61,8 @@ fn lacks(state: &State, volume: &VolumeKey, migration: &Job, index: u64) -> bool
 /// Whether moves or restores have brought all of a migration's data to the node that it names.
 pub(crate) fn has_moved_data(state: &State, app: &str, migration: &Job) -> bool {
     let Some(node) = pinned_node(migration) else { return false };
-    let all = volumes(state, app, migration);
+    let mut all = volumes(state, app, migration);
+    all.retain(|key| key.csi().is_none());
     !all.is_empty()
         && all.iter().all(|key| state.volume_status(key).is_some_and(|status| status.took_over && status.volume.node_name == node))
 }

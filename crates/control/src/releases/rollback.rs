@@ -81,7 +81,7 @@ fn with_present_data(state: &State, target: &Release, mut spec: Job) -> Job {
 /// Keeps what the `backup` block of `present` retains of the group's volumes. Only the same group also passes on a block that was added.
 fn keep_retention(group: &mut TaskGroup, present: &TaskGroup, is_same_group: bool) {
     let Some(block) = &present.backup else { return };
-    let own = DataVolume::of_group(group, "");
+    let own = DataVolume::with_csi(group, "");
     if !block.covered(present, "").iter().any(|volume| own.contains(volume)) {
         return;
     }

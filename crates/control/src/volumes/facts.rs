@@ -83,6 +83,8 @@ pub struct Facts {
     pub scratch: ScratchState,
     /// Whether it is a drill whose capacity a job may need.
     pub is_in_the_way: bool,
+    /// Whether an allocation on another node waits for its CSI volume.
+    pub blocks_csi_volume: bool,
     /// Whether it is a dump of data that a migration is changing.
     pub meets_migration: bool,
     /// Whether the operation must wait for others before it starts.
@@ -125,7 +127,10 @@ impl Facts {
         let stop_duration = |alloc: &&Arc<Allocation>| Some(alloc.job.as_ref()?.group(&alloc.task_group)?.max_stop_duration());
         let task = operation.policy.as_ref().map_or("", |policy| &policy.task);
         let takes_commands = |alloc: &&&Arc<Allocation>| {
-            (&alloc.namespace, &alloc.job_id, &alloc.task_group) == (&operation.volume.namespace, &operation.job_id, &operation.task_group)
+            // Only a CSI volume has users on other nodes.
+            alloc.node_id == operation.volume.node_id
+                && (&alloc.namespace, &alloc.job_id, &alloc.task_group)
+                    == (&operation.volume.namespace, &operation.job_id, &operation.task_group)
                 && !alloc.is_server_terminal()
                 && alloc.task_states.get(task).is_some_and(|task| task.state == TaskPhase::Running)
         };
@@ -144,6 +149,7 @@ impl Facts {
             starts_users,
             scratch: ScratchState::of(state, operation),
             is_in_the_way: scratch::is_in_the_way(state, operation),
+            blocks_csi_volume: state.awaits_csi_volume(operation),
             meets_migration: !operation.dump.is_empty() && crate::apps::migrations::is_migrating(state, &operation.volume),
             obstacle: starts.iter().filter_map(|start| start.as_ref().err()).max().cloned(),
             replicas: users.iter().filter_map(|user| replicas(state, operation, user)).max(),
@@ -227,7 +233,7 @@ fn start_of(state: &State, operation: &DataOperation, user: &VolumeUser) -> Opti
     }
     // A failure from before the restore says nothing about the restored data.
     let has_failed = |alloc: &Allocation| alloc.client_status == AllocClientStatus::Failed && alloc.modify_time >= operation.phase_time.0;
-    let current = allocs.into_iter().filter(|alloc| alloc.node_id == *node && !alloc.is_server_terminal());
+    let current = allocs.into_iter().filter(|alloc| (alloc.node_id == *node || target.is_csi()) && !alloc.is_server_terminal());
     let current = current.filter(|alloc| !alloc.is_terminal() || has_failed(alloc)).max_by_key(|alloc| alloc.create_index);
     if let Some(since) = current.and_then(|alloc| alloc.up_since()) {
         return Some(Ok(Resumption::Up(since)));
@@ -235,7 +241,9 @@ fn start_of(state: &State, operation: &DataOperation, user: &VolumeUser) -> Opti
     let obstacle = |timeout, cause: &str| Err(Obstacle { timeout, warning: format!("{name} is not running yet: {cause}") });
     let is_restored = |key: &VolumeKey| *key == target.key() || state.rest_of_set(operation).any(|other| worked_on(other).key() == *key);
     let lacks_data = |key: &VolumeKey| {
-        key.node != *node || state.volume_hold(key).is_some() || state.volume_mark(key).is_some_and(|row| row.is_missing())
+        (key.node != *node && key.csi().is_none())
+            || state.volume_hold(key).is_some()
+            || state.volume_mark(key).is_some_and(|row| row.is_missing())
     };
     let locations = state.data_locations(pending);
     let claimed = locations.iter().filter(|at| at.is_required).map(|at| state.claimed_volume(at.claim).key());
@@ -245,7 +253,7 @@ fn start_of(state: &State, operation: &DataOperation, user: &VolumeUser) -> Opti
     Some(match current {
         Some(alloc) if has_failed(alloc) => Ok(Resumption::Down { timeout: Nanos::ZERO, reason: format!("{name} has failed") }),
         Some(_) => Ok(Resumption::Down { timeout: resume_timeout(group), reason: format!("{name} is not running or not healthy") }),
-        None if state.node(node).is_some_and(|node| node.is_schedulable()) => {
+        None if target.is_csi() || state.node(node).is_some_and(|node| node.is_schedulable()) => {
             obstacle(PLACEMENT_TIMEOUT, "it has not been placed; see `floe job status`")
         }
         None => obstacle(Nanos::ZERO, &format!("node {} takes no new allocations", target.node_name)),

@@ -3,6 +3,7 @@
 //! | operation | phases | after a failure or cancel |
 //! |---|---|---|
 //! | `live` backup | prepare, before, copy or dump, after, cleanup | undo, after, cleanup |
+//! | dump for an upgrade | shutdown follows dump | the same |
 //! | `stop` backup | prepare, before, copy, stop, final-copy, resume, after, cleanup | the same |
 //! | `snapshot` backup | prepare, before, snapshot, after, copy, cleanup | the same; `after` runs once |
 //! | restore | prepare, copy, stop, swap, (commit) resume, cleanup | undo, cleanup |
@@ -82,6 +83,7 @@ pub enum Step {
     Snapshot,
     Backup { is_preliminary: bool },
     Dump(AllocId),
+    RemoteDump { tools: AllocId, database: AllocId },
     Load(AllocId),
     Restore,
     Swap,
@@ -130,6 +132,8 @@ pub struct Run {
     /// The start time of the awaited tasks, and when this leader first saw them up.
     up: Option<(Timestamp, Nanos)>,
     failures: u32,
+    /// Whether the node has been told to give up its mount of a CSI volume.
+    has_released: bool,
 }
 
 impl Run {
@@ -148,6 +152,16 @@ impl Run {
         }
         if let Some(error) = lost_node(op, facts).or_else(|| lost_companion(op, facts, Nanos(now.0 - since.0))) {
             return fail(op, error);
+        }
+        if gives_way(op, facts) {
+            return fail(op, format!("it gave way to an allocation that needs {} on another node", op.volume));
+        }
+        // The operation's mount would keep a replacement from getting the volume on another node. `Cleanup` reports a failure.
+        if op.phase == Phase::Resume && worked_on(op).is_csi() && !self.has_released {
+            self.has_released = !matches!(response, None | Some(Response::Running));
+            if !self.has_released {
+                return Action::Call(Step::Finish);
+            }
         }
         if let Some(reason) = other_operation(op, facts).filter(|_| response.is_none()) {
             // The phase's timeouts start after the wait.
@@ -221,6 +235,11 @@ fn other_operation(op: &DataOperation, facts: &Facts) -> Option<&'static str> {
     facts.awaits_turn.then_some(OTHER_REPLICA)
 }
 
+/// A long backup of a CSI volume must not keep its job down, as after a drain. A scheduled one is retried.
+fn gives_way(op: &DataOperation, facts: &Facts) -> bool {
+    facts.blocks_csi_volume && op.kind == Kind::Backup && matches!(op.phase, Phase::Copy | Phase::Dump)
+}
+
 fn is_aborted(op: &DataOperation) -> bool {
     !op.is_committed && (op.is_cancel_requested || !op.error.is_empty())
 }
@@ -290,7 +309,7 @@ fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         (Phase::Dump, _) => dump(op, facts, elapsed),
         (Phase::Copy, Kind::Backup) => Action::Call(Step::Backup { is_preliminary: op.consistency == Consistency::Stop }),
         (Phase::Copy, Kind::Restore | Kind::Drill) => Action::Call(Step::Restore),
-        (Phase::Load, _) => load(op, facts, elapsed),
+        (Phase::Load, _) => in_scratch(op, facts, elapsed, Step::Load),
         (Phase::Shutdown, _) => end_scratch(op, facts, elapsed).unwrap_or_else(|| finish(op, facts, Results::default())),
         (Phase::Copy, Kind::Move) => Action::Call(Step::CopyLive),
         (Phase::Stop, _) => stop(op, facts, elapsed),
@@ -309,14 +328,15 @@ fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
 fn dump(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
     match &facts.command_alloc {
         _ if facts.meets_migration => fail(op, "a migration is changing the database: wait for its end".to_owned()),
+        Some(alloc) if op.scratch.is_some() => in_scratch(op, facts, elapsed, |tools| Step::RemoteDump { tools, database: alloc.clone() }),
         Some(alloc) => Action::Call(Step::Dump(alloc.clone())),
         None if !facts.users.is_empty() && elapsed < TASK_TIMEOUT => Action::Wait("waiting for the database's task to run".to_owned()),
         None => fail(op, "a dump needs a running task; to save the files, add -consistency stop".to_owned()),
     }
 }
 
-/// Starts the scratch task, and runs its commands.
-fn load(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
+/// Starts the scratch task, and runs a step in it.
+fn in_scratch(op: &DataOperation, facts: &Facts, elapsed: Nanos, step: impl FnOnce(AllocId) -> Step) -> Action {
     let wait = |timeout, error| if elapsed < timeout { Action::Wait("starting a scratch task".to_owned()) } else { fail(op, error) };
     match &facts.scratch {
         _ if facts.is_in_the_way && op.warning.is_empty() => {
@@ -329,7 +349,7 @@ fn load(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
             wait(PLACEMENT_TIMEOUT, format!("node {} cannot take the scratch task: {advice}", worked_on(op).node_name))
         }
         ScratchState::Starting => wait(SCRATCH_TIMEOUT, format!("the scratch task did not start within {SCRATCH_TIMEOUT}")),
-        ScratchState::Running(alloc) => Action::Call(Step::Load(alloc.clone())),
+        ScratchState::Running(alloc) => Action::Call(step(alloc.clone())),
         ScratchState::Ended(reason) => fail(op, format!("the scratch task has ended: {reason}")),
         ScratchState::Stopping | ScratchState::Stopped | ScratchState::Lost => fail(op, "the scratch task was stopped".to_owned()),
     }
@@ -442,7 +462,10 @@ fn next_phase(op: &DataOperation) -> Phase {
         (Kind::Backup, Phase::After) if uses_snapshot && !is_aborted(op) => Phase::Copy,
         (Kind::Backup, Phase::Copy) if uses_snapshot => Phase::Cleanup,
         (Kind::Backup, Phase::Copy) if op.consistency == Consistency::Stop => Phase::Stop,
-        (Kind::Backup, Phase::Snapshot | Phase::Copy | Phase::Dump | Phase::FinalCopy | Phase::Resume | Phase::Undo) => Phase::After,
+        (Kind::Backup, Phase::Dump) if op.scratch.is_some() => Phase::Shutdown,
+        (Kind::Backup, Phase::Snapshot | Phase::Copy | Phase::Dump | Phase::Shutdown | Phase::FinalCopy | Phase::Resume | Phase::Undo) => {
+            Phase::After
+        }
         (_, Phase::Prepare | Phase::Before) => Phase::Copy,
         (_, Phase::Copy) if op.scratch.is_some() => Phase::Load,
         (_, Phase::Load) => Phase::Shutdown,
@@ -476,7 +499,7 @@ fn fail(op: &DataOperation, error: String) -> Action {
             }
         }
         (Phase::Load, _) => {
-            let hint = super::scratch::key(op).map(|job| format!("; see floe job status -namespace {} {}", job.namespace, job.id));
+            let hint = super::scratch::key(op).map(|job| format!("; see floe logs -namespace {} {}", job.namespace, job.id));
             abort(op, Some(error + &hint.unwrap_or_default()))
         }
         _ => abort(op, Some(error)),

@@ -8,7 +8,7 @@ use super::{
 use floe_model::{
     Nanos, Timestamp,
     backup_policy::{BackupPolicy, Consistency},
-    volume_operation::{DataOperation, OperationKind, OperationPhase as Phase, VolumeRef, VolumeSet},
+    volume_operation::{DataOperation, OperationKind, OperationPhase as Phase, VolumeKind, VolumeRef, VolumeSet},
 };
 use floe_state::volume_operations::{Advance, HoldAction};
 
@@ -111,6 +111,24 @@ fn successful_operations() {
         assert_eq!((transcript.as_str(), op.error.as_str(), op.warning.as_str()), (expected, "", ""));
         assert_eq!(op.snapshot_id, if op.kind == OperationKind::Backup { "backup" } else { "" });
     }
+}
+
+#[test]
+fn a_csi_volume_is_released_before_its_job_is_awaited_and_when_its_job_needs_it_elsewhere() {
+    let csi = VolumeRef { kind: VolumeKind::Csi, ..volume("a") };
+    let restore = DataOperation { volume: csi.clone(), target: Some(csi.clone()), ..transfer(OperationKind::Restore, "a") };
+    let mut resume_steps = 0;
+    let (transcript, _) = run(restore, |op, facts| {
+        facts.starts_users = true;
+        resume_steps += u32::from(op.phase == Phase::Resume);
+        (op.phase == Phase::Resume).then(|| Response::Failed("the plugin is down".to_owned()))
+    });
+    assert_eq!((transcript.as_str(), resume_steps), ("open restore [Hold] swap [Commit] finish", 2));
+    let (transcript, op) = run(DataOperation { volume: csi, ..backup(Consistency::Live) }, |_, facts| {
+        facts.blocks_csi_volume = true;
+        None
+    });
+    assert!(transcript == "open before undo after finish" && op.error.contains("gave way"), "{transcript}");
 }
 
 #[test]

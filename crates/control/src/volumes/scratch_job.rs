@@ -1,6 +1,9 @@
 //! Derives a [scratch job](floe_model::scratch) from the job that owns a volume.
 
-use super::{facts::worked_on, presets};
+use super::{
+    facts::worked_on,
+    presets::{self, Rigor},
+};
 use floe_model::{
     Job, Node, Task, TaskGroup, Value,
     app::mount_targets,
@@ -15,7 +18,7 @@ use floe_model::{
     task::LifecycleHook,
     validate::runs_images,
     volume::HOST_VOLUME,
-    volume_operation::{DataOperation, VolumeRef},
+    volume_operation::{DataOperation, VolumeKind, VolumeRef},
 };
 use floe_state::State;
 
@@ -27,6 +30,10 @@ pub struct Purpose<'a> {
     pub dump: &'a str,
     /// Whether the data is only checked.
     pub is_drill: bool,
+    /// What the load does about faults.
+    pub rigor: Rigor,
+    /// Whether a user has brought the dump, so that it may be another program's.
+    pub is_imported: bool,
     /// Where the staging directories are.
     pub node: &'a Node,
 }
@@ -34,7 +41,7 @@ pub struct Purpose<'a> {
 /// The group that writes the volume, and the name of that instance. One with a `backup` block comes first.
 pub fn writer<'j>(job: &'j Job, volume: &VolumeRef) -> Option<(&'j TaskGroup, String)> {
     let instances = job.task_groups.iter().flat_map(|group| (0..group.count().max(1)).map(move |index| (group, format!("[{index}]"))));
-    let writers = instances.filter(|(group, name)| DataVolume::of_group(group, name).iter().any(|data| volume.is_named_by(data)));
+    let writers = instances.filter(|(group, name)| DataVolume::with_csi(group, name).iter().any(|data| volume.is_named_by(data)));
     writers.min_by_key(|(group, _)| group.backup.is_none())
 }
 
@@ -48,23 +55,27 @@ pub fn plan(job: &Job, purpose: &Purpose<'_>) -> Result<Scratch, String> {
     let (group, instance) = writer(job, first).ok_or_else(unused)?;
     let policy = group.backup.clone().unwrap_or_default();
     // Mounts are looked up by the names that the first instance has.
-    let mut written = DataVolume::of_group(group, "");
-    let actual = DataVolume::of_group(group, &instance);
+    let mut written = DataVolume::with_csi(group, "");
+    let actual = DataVolume::with_csi(group, &instance);
     let main = written.iter().zip(&actual).find(|(_, own)| first.is_named_by(own)).ok_or_else(unused)?.0.clone();
     let users = || group.tasks.iter().filter(|task| !mount_targets(group, task, &main).is_empty());
     let task = users().min_by_key(|task| (task.name != policy.task, task.hook().is_some())).ok_or_else(unused)?;
     let path = mount_targets(group, task, &main).into_iter().next().ok_or_else(unused)?.path;
     let kind = if purpose.dump.is_empty() { policy.dump_kind().unwrap_or_default() } else { purpose.dump };
-    let command = |action, own: &[String]| {
-        let found = if own.is_empty() { presets::command(kind, action, &path) } else { Some(own.to_vec()) };
+    let command = |action, own: &[String], options: &[&str]| {
+        let found = if own.is_empty() { presets::command(kind, action, &path, options) } else { Some(own.to_vec()) };
         found.ok_or_else(|| format!("this backup needs a {action} command: add one to the backup block of job {:?}", job.id))
     };
     let mut scratch = Scratch::default();
     if !purpose.dump.is_empty() {
-        scratch.load = command("load", if kind == CUSTOM_DUMP { &policy.load } else { &[] })?;
+        if kind == CUSTOM_DUMP && purpose.rigor == Rigor::IgnoreErrors {
+            return Err(format!("only a preset can ignore errors: change the load command of job {:?} instead", job.id));
+        }
+        let options: Vec<_> = purpose.rigor.option().into_iter().chain(purpose.is_imported.then_some("file")).collect();
+        scratch.load = command("load", if kind == CUSTOM_DUMP { &policy.load } else { &[] }, &options)?;
     }
     if purpose.is_drill {
-        scratch.check = command("check", &policy.check)?;
+        scratch.check = command("check", &policy.check, &[])?;
     }
     scratch.timeout = policy.command_timeout();
     scratch.setup.task.clone_from(&task.name);
@@ -84,6 +95,26 @@ pub fn plan(job: &Job, purpose: &Purpose<'_>) -> Result<Scratch, String> {
         volume.destinations = tasks.iter().filter(|_| !data.is_named).map(|task| (task.name.clone(), paths(task))).collect();
         scratch.setup.volumes.push(volume);
     }
+    Ok(scratch)
+}
+
+/// Plans a scratch job that only lends its image's tools to a dump. Its program is not started, and it gets no staging directory.
+///
+/// # Errors
+/// If the group makes no dumps, or as [`plan`].
+pub fn plan_tools(job: &Job, group: &TaskGroup, node: &Node) -> Result<Scratch, String> {
+    let data = group.backup.as_ref().and_then(|block| block.dumped(group, ""));
+    let data = data.ok_or_else(|| format!("group {:?} of job {:?} has no backup block with database", group.name, job.id))?;
+    let kind = match (data.is_named, data.is_csi) {
+        (true, _) => VolumeKind::Named,
+        (false, true) => VolumeKind::Csi,
+        (false, false) => VolumeKind::Static,
+    };
+    let volume = VolumeRef { kind, name: data.name, ..VolumeRef::default() };
+    let purpose = Purpose { volumes: vec![(&volume, "")], dump: "", is_drill: false, rigor: Rigor::Normal, is_imported: false, node };
+    let mut scratch = plan(job, &purpose)?;
+    scratch.setup.is_idle = true;
+    scratch.job.task_groups.iter_mut().for_each(|group| group.tasks.retain(|task| task.name == scratch.setup.task));
     Ok(scratch)
 }
 
@@ -119,7 +150,7 @@ fn isolate(job: &Job, group: &TaskGroup, tasks: &[&Task], purpose: &Purpose<'_>)
 
 /// Removes each mount through which the group could change live data. Adds the volumes of a Compose project's files to `written`.
 fn detach_volumes(group: &mut TaskGroup, written: &mut Vec<DataVolume>) {
-    let is_written = |source: String| written.iter().any(|data| !data.is_named && data.name == source);
+    let is_written = |source: String| written.iter().any(|data| !data.is_named && !data.is_csi && data.name == source);
     group.volumes.retain(|_, request| request.volume_type == HOST_VOLUME && !is_written(request.source_of(None)));
     for task in &mut group.tasks {
         task.volume_mounts.retain(|mount| group.volumes.contains_key(&mount.volume));
@@ -147,7 +178,7 @@ fn detach_mounts(task: &mut Task, written: &mut Vec<DataVolume>) {
     for mut mount in ["mount", "mounts"].map(|key| task.config.remove(key)).iter().flatten().flat_map(blocks).cloned() {
         let source = mount.get("source").and_then(Value::as_str).unwrap_or_default().to_owned();
         if volume_option(&mount, "files").is_some() && stand_in(written, &source).is_none() {
-            written.push(DataVolume { name: source.clone(), is_named: true, is_sticky: false });
+            written.push(DataVolume { name: source.clone(), is_named: true, is_sticky: false, is_csi: false });
         }
         let is_shared = is_network_volume(&mount) || !is_private(&source);
         if let Some(name) = stand_in(written, &source).filter(|_| is_volume(&mount) && !is_network_volume(&mount)) {

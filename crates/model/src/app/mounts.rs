@@ -94,7 +94,11 @@ pub fn mount_targets(group: &TaskGroup, task: &Task, volume: &DataVolume) -> Vec
     let plain = |path| MountTarget { path, ..MountTarget::default() };
     let is_source = |source: &str| source == volume.name || source.replace("${NOMAD_ALLOC_INDEX}", "0") == volume.name;
     if !volume.is_named {
-        let is_request = |label: &String| group.volumes.get(label).is_some_and(|request| request.source_of(Some(0)) == volume.name);
+        let is_request = |label: &String| {
+            group.volumes.get(label).is_some_and(|request| {
+                (request.volume_type == crate::csi::CSI) == volume.is_csi && request.source_of(Some(0)) == volume.name
+            })
+        };
         return task.volume_mounts.iter().filter(|mount| is_request(&mount.volume)).map(|mount| plain(mount.destination.clone())).collect();
     }
     let short_form = config_strings(task, "volumes").into_iter().filter_map(|text| BindMount::parse(text).ok());

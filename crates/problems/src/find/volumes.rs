@@ -89,6 +89,7 @@ pub(super) fn planned(finding: Finding) -> Finding {
 }
 
 pub(super) fn finding(volume: &VolumeRef, job: &JobId, kind: Kind, severity: Severity, summary: &str) -> Finding {
+    let volume = &volume.lasting();
     let id = format!("{}/{}/{}", volume.node_id, volume.kind, volume.name);
     let object = Object { object_type: ObjectType::Volume, namespace: volume.namespace.as_str(), id: &id, name: &volume.name };
     let mut finding = Finding::new(object, kind, severity, summary);
@@ -107,7 +108,8 @@ pub(super) fn backup_command(volume: &VolumeRef) -> String {
 fn command(verb: &str, volume: &VolumeRef) -> String {
     let namespace = namespace_flag(volume);
     let separator = if volume.name.starts_with('-') { " --" } else { "" };
-    format!("floe volume {verb}{namespace} -node {}{separator} {}", shell_word(short(volume.node_id.as_str())), shell_word(&volume.name))
+    let selection = if volume.is_csi() { "-type csi".to_owned() } else { format!("-node {}", shell_word(short(volume.node_id.as_str()))) };
+    format!("floe volume {verb}{namespace} {selection}{separator} {}", shell_word(&volume.name))
 }
 
 pub(super) fn last_backup(status: Option<&VolumeBackupStatus>) -> String {
@@ -169,6 +171,7 @@ fn overdue(state: &State, volume: &VolumeRef, policy: &VolumePolicy, now: Timest
         return None;
     }
     let obstacle = match (state.node(&volume.node_id), state.volume_hold(&key)) {
+        (None, _) if volume.is_csi() => Some("No node can mount it.".to_owned()),
         (None, _) => Some("Its node is gone.".to_owned()),
         (Some(node), _) if node.status.is_unreachable() => Some(format!("Its node is {}.", node.status)),
         (_, Some(hold)) if hold.reason != HoldReason::Operation => Some(format!("The {hold}.")),

@@ -1,7 +1,10 @@
 //! Dumps of databases, which pass through pipes that the agent does not read.
 
 use super::{Backup, Call, Repository, Source, Summary, backup_call, checked_id};
-use crate::{Error, Progress, VolumeLabels, labels::CONFIRMS_KEY};
+use crate::{
+    Error, Progress, VolumeLabels,
+    labels::{CONFIRMS_KEY, OFFERS_KEY},
+};
 use floe_model::ids::short;
 use std::os::fd::OwnedFd;
 
@@ -19,8 +22,20 @@ impl Repository {
 
     /// Records that a dump is whole. It adds a snapshot, because an append-only store allows no change.
     pub async fn confirm_dump(&self, id: &str, host: &str) -> Result<(), Error> {
+        self.mark_dump(CONFIRMS_KEY, id, host).await
+    }
+
+    /// Like [`Self::confirm_dump`], for a dump that is to be restored only by its ID.
+    ///
+    /// # Errors
+    /// If restic fails.
+    pub async fn offer_dump(&self, id: &str, host: &str) -> Result<(), Error> {
+        self.mark_dump(OFFERS_KEY, id, host).await
+    }
+
+    async fn mark_dump(&self, key: &str, id: &str, host: &str) -> Result<(), Error> {
         let source = Source::Stdin { name: "confirmation", data: "complete\n".into() };
-        self.backup(&Backup { source, host, tags: &[format!("{CONFIRMS_KEY}={}", short(id))] }, &|_, _| {}).await.map(drop)
+        self.backup(&Backup { source, host, tags: &[format!("{key}={}", short(id))] }, &|_, _| {}).await.map(drop)
     }
 
     /// Writes a dump to `pipe`, and closes that.

@@ -3,11 +3,18 @@
 use crate::support::{World, job, node};
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobType, Node, NodeStatus, StringMap,
+    backup_policy::{BackupPolicy, PROBES_ATTRIBUTE},
     container::requirements::EXTENDED_CONFIG,
     csi::{AttachmentState, CsiAccessMode, CsiCapability, CsiInfo, CsiNodeInfo, CsiVolume, Topology},
     volume::VolumeRequest,
+    volume_operation::{DataOperation, OperationKind, OperationPhase, VolumeRef, claimant},
 };
-use floe_state::{Outcome, csi::CsiAction};
+use floe_state::{
+    Command, Outcome,
+    command::RegisterJob,
+    csi::CsiAction,
+    volume_operations::{Advance, DataChange, HoldAction},
+};
 
 fn zone(name: &str) -> Topology {
     Topology { segments: [("zone".to_owned(), name.to_owned())].into() }
@@ -192,4 +199,70 @@ fn csi_needs_cluster_version_13() {
         !serde_json::to_string(&node(1)).unwrap().contains("CSI"),
         "nodes without CSI serialize as before, so their digests do not change"
     );
+}
+
+/// A cluster of two nodes that can mount the volume for an operation, with a running writer on the first.
+fn with_backed_up_writer() -> (World, VolumeRef) {
+    let mut w = World::default().upgraded();
+    let capable = |i| {
+        let mut node = with_plugin(i, "a", 0);
+        node.attributes.insert(PROBES_ATTRIBUTE.to_owned(), "true".to_owned());
+        node
+    };
+    w.add_node(capable(1));
+    register(&mut w, "data", |volume| volume.controller_required = true);
+    let mut job = csi_job(1, "single-node-writer", false);
+    job.task_groups[0].backup = Some(BackupPolicy::default());
+    w.register(&job);
+    w.process_due_evals();
+    let first = w.find_alloc("web.g[0]");
+    assert_eq!(claim(&mut w, &first), "done");
+    w.report_alloc(&first, AllocClientStatus::Running, Some(true));
+    w.add_node(capable(2));
+    let (volume, _) = w.state.volume_policies().remove(0);
+    assert_eq!((volume.to_string(), volume.node_id.as_str()), ("CSI volume \"data\"".to_owned(), "n1"));
+    (w, volume)
+}
+
+fn change(w: &mut World, change: DataChange) -> Outcome {
+    w.run(Command::VolumeData(Box::new(change)))
+}
+
+#[test]
+fn backups_of_csi_volumes_and_dumps_for_an_upgrade_need_cluster_version_17() {
+    let (w, volume) = with_backed_up_writer();
+    let job = Box::new(Job::clone(w.state.jobs().next().unwrap()));
+    assert_eq!(Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }).since(), 17);
+    let since = |operation| Command::VolumeData(Box::new(DataChange::start(vec![operation], false))).since();
+    assert_eq!(since(DataOperation { volume, ..DataOperation::default() }), 17);
+    assert_eq!(since(DataOperation { is_for_upgrade: true, ..DataOperation::default() }), 17);
+    assert_eq!(since(DataOperation::default()), 14);
+}
+
+#[test]
+fn a_half_restored_csi_volume_is_kept_from_its_job_on_every_node() {
+    let (mut w, volume) = with_backed_up_writer();
+    let restore = |volume: &VolumeRef| {
+        let operation =
+            DataOperation { kind: OperationKind::Restore, volume: volume.clone(), job_id: "web".into(), ..DataOperation::default() };
+        DataChange::start(vec![DataOperation { target: Some(volume.clone()), ..operation }], false)
+    };
+    let advance = |id: &str, to, action| DataChange::Advance(Advance { id: id.to_owned(), to, action, ..Advance::default() });
+    let Outcome::Id(id) = change(&mut w, restore(&volume)) else { panic!("{}", w.log) };
+    assert_eq!(apply_action(&mut w, "data", CsiAction::Claim { alloc: claimant(&id), label: String::new() }), "done");
+    change(&mut w, advance(&id, OperationPhase::Prepare, HoldAction::Hold));
+    w.set_node_status("n1", NodeStatus::Down);
+    w.process_due_evals();
+    assert!(w.live_allocs("web").is_empty(), "{}", w.log);
+    change(&mut w, advance(&id, OperationPhase::Done, HoldAction::AbandonTarget));
+    w.process_due_evals();
+    assert!(w.live_allocs("web").is_empty(), "{}", w.log);
+
+    let elsewhere = w.state.known_volume(&volume.key()).unwrap().volume;
+    assert_eq!(elsewhere.node_id.as_str(), "n2");
+    let Outcome::Id(id) = change(&mut w, restore(&elsewhere)) else { panic!("{}", w.log) };
+    assert_eq!(change(&mut w, advance(&id, OperationPhase::Done, HoldAction::Commit)), Outcome::Done);
+    w.process_due_evals();
+    assert_eq!(w.live_allocs("web").iter().map(|alloc| alloc.node_id.as_str()).collect::<Vec<_>>(), ["n2"]);
+    assert_eq!(w.state.volume_status(&volume.key()).unwrap().volume.node_id.as_str(), "");
 }

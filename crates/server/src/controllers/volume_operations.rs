@@ -21,7 +21,7 @@ use floe_control::{
 };
 use floe_errors::Backoff;
 use floe_model::{
-    HostVolume, Nanos,
+    AllocId, HostVolume, Nanos,
     backup_policy::VOLUME_BACKUPS_SINCE,
     disconnect::group_of,
     stage::TEMPORARY_BACKUPS_KEY,
@@ -220,10 +220,15 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
     let command = |name: &str, alloc, command: &[String]| StepCommand {
         name: name.to_owned(),
         alloc,
-        task: op.scratch.as_ref().map_or(&policy.task, |scratch| &scratch.setup.task).clone(),
+        task: policy.task.clone(),
         command: command.to_vec(),
-        timeout: op.scratch.as_ref().map_or(policy.command_timeout(), |scratch| scratch.timeout),
+        timeout: policy.command_timeout(),
     };
+    let scratch_command = |name: &str, alloc, words: &[String]| {
+        let own = command(name, alloc, words);
+        op.scratch.as_ref().map_or(own.clone(), |scratch| StepCommand { task: scratch.setup.task.clone(), timeout: scratch.timeout, ..own })
+    };
+    let group = |alloc: &AllocId| state.alloc(alloc).and_then(|alloc| group_of(alloc));
     let backup = || StepBackup {
         job: op.job_id.to_string(),
         consistency: op.consistency.to_string(),
@@ -232,20 +237,29 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
         release: migrations::release_of(&state, &op.volume.namespace, &op.job_id).unwrap_or_default(),
         migrations: migrations::of_backup(&state, &op.volume),
         is_temporary: state.namespace(&op.volume.namespace).is_some_and(|own| own.meta.contains_key(TEMPORARY_BACKUPS_KEY)),
+        external_id: state.data_id(&op.volume.key()).filter(|_| op.volume.is_csi()).unwrap_or_default().to_owned(),
         ..StepBackup::default()
     };
+    let dump =
+        |command: StepCommand| StepBackup { consistency: "dump".to_owned(), dump: Some((op.dump.clone(), command.into())), ..backup() };
     match step {
         Step::Before(alloc) => VolumeStep::Command(command("before", alloc, &policy.before)),
         Step::After(alloc) => VolumeStep::Command(command("after", alloc, &policy.after)),
         Step::Snapshot => VolumeStep::Snapshot,
         Step::Backup { is_preliminary } => VolumeStep::Backup(StepBackup { is_preliminary, ..backup() }),
         Step::Dump(alloc) => {
-            let group = state.alloc(&alloc).and_then(|alloc| group_of(alloc));
-            let command = command("dump", alloc, &group.map(|group| presets::dump(&policy, group)).unwrap_or_default());
-            VolumeStep::Backup(StepBackup { consistency: "dump".to_owned(), dump: Some((op.dump.clone(), command.into())), ..backup() })
+            let words = group(&alloc).map(|group| presets::dump(&policy, group)).unwrap_or_default();
+            let salvage = group(&alloc).and_then(|group| presets::salvage(&policy, group));
+            let salvage = salvage.map(|words| command("salvage", alloc.clone(), &words).into());
+            VolumeStep::Backup(StepBackup { salvage, ..dump(command("dump", alloc, &words)) })
+        }
+        Step::RemoteDump { tools, database } => {
+            let words = group(&database).and_then(|group| presets::remote_dump(&policy, group)).unwrap_or_default();
+            let (consistency, network_of) = (floe_restic::UPGRADE_DUMP.to_owned(), Some((database, policy.task.clone())));
+            VolumeStep::Backup(StepBackup { consistency, network_of, ..dump(scratch_command("dump", tools, &words)) })
         }
         Step::Load(alloc) => {
-            let if_any = |name, words: &[String]| (!words.is_empty()).then(|| command(name, alloc.clone(), words).into());
+            let if_any = |name, words: &[String]| (!words.is_empty()).then(|| scratch_command(name, alloc.clone(), words).into());
             let scratch = op.scratch.as_ref();
             VolumeStep::Load {
                 load: scratch.and_then(|own| if_any("load", &own.load)),

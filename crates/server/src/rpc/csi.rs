@@ -7,7 +7,6 @@ use floe_api::rpc::{AskCsi, ClaimRequest, CsiAnswer, CsiClaim};
 use floe_model::{
     AllocId, NodeId,
     csi::{AttachmentState, CsiUse},
-    disconnect::group_of,
 };
 use floe_rpc::Caller;
 use floe_state::{Change, State, Topic, csi::CsiAction};
@@ -30,7 +29,10 @@ pub(super) async fn handle(Shared(ctx): Shared<RpcCtx>, Extension(caller): Exten
         }
         ClaimRequest::List => {
             for (volume, attachment) in state.csi_volumes().filter_map(|volume| Some((volume, volume.attachments.get(&node_id)?))) {
-                claims.extend(attachment.claims.keys().map(|alloc| CsiClaim::of(volume, attachment, alloc)));
+                claims.extend(attachment.claims.keys().map(|id| CsiClaim {
+                    is_of_running_operation: state.csi_operation(id).is_some(),
+                    ..CsiClaim::of(volume, attachment, id)
+                }));
             }
         }
     }
@@ -38,9 +40,8 @@ pub(super) async fn handle(Shared(ctx): Shared<RpcCtx>, Extension(caller): Exten
 }
 
 pub(crate) async fn claim(server: &Server, state: &State, node: &NodeId, id: AllocId, label: String) -> Result<CsiAnswer, Failure> {
-    let alloc = state.alloc(&id).filter(|alloc| alloc.node_id == *node && alloc.holds_resources());
-    let usage = alloc.and_then(|alloc| CsiUse::of(group_of(alloc)?.volumes.get(&label)?, &alloc.namespace, &alloc.name));
-    let usage = usage.ok_or_else(|| (StatusCode::FORBIDDEN, format!("allocation {id} does not use this volume on this node")))?;
+    let usage = state.csi_claimant(&id, &label).filter(|(own, _)| *own == node).and_then(|(_, usage)| usage);
+    let (_, usage) = usage.ok_or_else(|| (StatusCode::FORBIDDEN, format!("allocation {id} does not use this volume on this node")))?;
     let mut changes = server.consensus().subscribe(vec![Topic::Row(Change::CsiVolume(usage.key.clone()))]);
     let deadline = tokio::time::Instant::now() + CLAIM_WAIT;
     loop {

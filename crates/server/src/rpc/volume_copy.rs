@@ -49,6 +49,7 @@ pub(super) async fn relay(
         VolumeKind::Static => StepVolumeKind::Static,
         VolumeKind::Dynamic => StepVolumeKind::Dynamic(source.id.clone()),
         VolumeKind::Named => StepVolumeKind::Named,
+        VolumeKind::Csi => StepVolumeKind::Csi,
     };
     let request = ReadVolume { volume: StepVolume { namespace: source.namespace.clone(), name: source.name.clone(), kind }, read };
     let output = open(&agent, &view, source, request, body).await?;

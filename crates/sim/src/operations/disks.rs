@@ -169,7 +169,9 @@ impl World {
             VolumeStep::CopyLive | VolumeStep::CopyFinal => disk.content = self.read_source(operation)?,
             VolumeStep::Undo => disk.content = take(&mut disk.replaced).unwrap_or(disk.content),
             VolumeStep::Finish | VolumeStep::Keep => drop(take(&mut disk.replaced)),
-            VolumeStep::StageDrill { .. } | VolumeStep::Load { .. } | VolumeStep::Reclaim { .. } => return Err("not simulated".to_owned()),
+            VolumeStep::StageDrill { .. } | VolumeStep::Load { .. } | VolumeStep::Reclaim { .. } | VolumeStep::Probe(_) => {
+                return Err("not simulated".to_owned());
+            }
             VolumeStep::Delete => disk.content = 0,
             VolumeStep::Mark(order) => {
                 if order.action != MarkAction::Retire {

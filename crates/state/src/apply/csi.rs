@@ -8,9 +8,9 @@ use crate::{
 };
 use floe_model::{
     AllocId, NodeId, Sealed, StringMap,
-    csi::{AttachmentState, CsiAttachment, CsiUse, CsiVolume},
-    disconnect::group_of,
+    csi::{AttachmentState, CsiAttachment, CsiVolume},
     ids::short,
+    volume_operation::{VolumeKey, claiming_operation},
 };
 
 fn conflict(volume: &CsiVolume, reason: impl Into<String>) -> Refusal {
@@ -46,6 +46,7 @@ impl Writer<'_> {
                 self.require_unused(&volume, *force)?;
                 self.variable(&VariableChange::Delete { key: secrets_key(&key), check_index: None })?;
                 self.remove::<CsiVolume>(&key);
+                self.drop_csi_records(&VolumeKey::of_csi(key));
                 return Ok(Outcome::Done);
             }
             CsiAction::Claim { alloc, label } => self.claim_csi_volume(&mut volume, alloc, label)?,
@@ -106,6 +107,12 @@ impl Writer<'_> {
         if let Some(user) = self.state.csi_user(&volume.key()).filter(|_| !volume.external_id.is_empty()) {
             return Err(conflict(volume, format!("is used by allocation {} ({}): stop it first", short(user.id.as_str()), user.name)));
         }
+        if let Some(operation) = self.state.operation_on(&VolumeKey::of_csi(volume.key())) {
+            return Err(conflict(
+                volume,
+                format!("is busy with {} {}: wait for it to end, or cancel it", operation.kind, short(&operation.id)),
+            ));
+        }
         match volume.attachments.keys().next().filter(|_| !force) {
             Some(node) => Err(conflict(volume, format!("is still attached to node {node}: wait, or run floe volume detach"))),
             None => Ok(()),
@@ -113,36 +120,37 @@ impl Writer<'_> {
     }
 
     fn claim_csi_volume(&self, volume: &mut CsiVolume, id: &AllocId, label: &str) -> Result<(), Refusal> {
-        let alloc = self.state.alloc(id).filter(|alloc| alloc.holds_resources()).ok_or_else(|| Refusal::AllocNotFound(id.clone()))?;
-        let request = group_of(alloc).and_then(|group| group.volumes.get(label));
-        let wanted = request.and_then(|request| Some((request, CsiUse::of(request, &alloc.namespace, &alloc.name)?)));
+        let (node, wanted) = self.state.csi_claimant(id, label).ok_or_else(|| Refusal::AllocNotFound(id.clone()))?;
         let Some((request, wanted)) = wanted.filter(|(_, wanted)| wanted.key == volume.key()) else {
             return Err(conflict(volume, "is not requested by the allocation"));
         };
-        if volume.attachments.get(&alloc.node_id).is_some_and(|attachment| attachment.claims.contains_key(id)) {
+        if volume.attachments.get(node).is_some_and(|attachment| attachment.claims.contains_key(id)) {
             return Ok(());
+        }
+        if let Some(hold) = self.state.volume_hold(&VolumeKey::of_csi(volume.key())).filter(|_| claiming_operation(id).is_none()) {
+            return Err(conflict(volume, format!("is held by {} {}", hold.operation_kind, short(&hold.operation_id))));
         }
         if !volume.is_ready() {
             return Err(conflict(volume, "is being created or deleted"));
         }
-        if let Some((_, reason)) = self.state.csi_claim_conflict(volume, &wanted, &alloc.node_id) {
+        if let Some((_, reason)) = self.state.csi_claim_conflict(volume, &wanted, node) {
             return Err(conflict(volume, reason));
         }
-        let plugin = self.state.node(&alloc.node_id).and_then(|node| node.healthy_csi_plugin(&volume.plugin_id));
+        let plugin = self.state.node(node).and_then(|node| node.healthy_csi_plugin(&volume.plugin_id));
         let plugin = plugin.ok_or_else(|| conflict(volume, format!("needs a healthy node plugin {:?}", volume.plugin_id)))?;
         volume.controller_required |= self.state.csi_plugin_attaches(&volume.plugin_id);
         let new = CsiAttachment {
             state: if volume.controller_required { AttachmentState::Attaching } else { AttachmentState::Attached },
             claims: std::collections::BTreeMap::new(),
             capability: wanted.capability,
-            mount_options: volume.mount_options_for(request),
+            mount_options: volume.mount_options_for(&request),
             external_node_id: plugin.id.clone(),
             by_controller: volume.controller_required,
             publish_context: StringMap::new(),
             error: String::new(),
             create_index: self.index,
         };
-        volume.attachments.entry(alloc.node_id.clone()).or_insert(new).claims.insert(id.clone(), wanted.writes);
+        volume.attachments.entry(node.clone()).or_insert(new).claims.insert(id.clone(), wanted.writes);
         Ok(())
     }
 

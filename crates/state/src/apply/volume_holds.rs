@@ -20,7 +20,7 @@ impl Writer<'_> {
 
     pub(super) fn put_hold(&mut self, volume: &VolumeRef, reason: HoldReason, cause: Option<&DataOperation>) {
         self.enforce_hold(VolumeHold {
-            volume: volume.clone(),
+            volume: volume.lasting(),
             reason,
             operation_id: cause.map(|operation| operation.id.clone()).unwrap_or_default(),
             operation_kind: cause.map(|operation| operation.kind).unwrap_or_default(),
@@ -44,7 +44,6 @@ impl Writer<'_> {
     }
 
     fn pause_or_stop_users(&mut self, key: &VolumeKey, reason: &str, pause: Option<&str>) {
-        let is_unreachable = self.state.node(&key.node).is_none_or(|node| node.status.is_unreachable());
         let may_run = |alloc: &&Arc<Allocation>| !alloc.is_terminal() || alloc.desired_transition.adopt;
         let users: Vec<Allocation> = self.state.allocs_mounting(key).filter(may_run).map(|alloc| Allocation::clone(alloc)).collect();
         let (paused, users): (Vec<_>, Vec<_>) = users.into_iter().partition(|alloc| pause.is_some() && self.state.can_pause(alloc));
@@ -57,6 +56,7 @@ impl Writer<'_> {
             alloc.desired_description = format!("{STOPPED_BY_HOLD}{reason}");
             alloc.desired_transition.adopt = false;
             alloc.alloc_modify_index = self.index;
+            let is_unreachable = self.state.node(&alloc.node_id).is_none_or(|node| node.status.is_unreachable());
             if is_unreachable && !alloc.client_status.is_terminal() {
                 alloc.client_status = AllocClientStatus::Lost;
             }
@@ -100,7 +100,7 @@ impl Writer<'_> {
         if self.remove::<VolumeHold>(key).is_some_and(|hold| hold.reason == HoldReason::Moved) && self.state.node(&key.node).is_some() {
             self.eval_node(&key.node);
         }
-        self.resume_unheld(Some(&key.node));
+        self.resume_unheld(key.csi().is_none().then_some(&key.node));
     }
 
     pub(super) fn release_volume(&mut self, volume: &VolumeRef) -> Result<(), DataRefusal> {
@@ -161,6 +161,16 @@ impl Writer<'_> {
             self.remove_hold(&key);
         }
         self.remove::<VolumeBackupStatus>(&key);
+    }
+
+    /// Drops the status and the hold of a CSI volume that is removed.
+    pub(super) fn drop_csi_records(&mut self, key: &VolumeKey) {
+        if self.state.volume_hold(key).is_some() {
+            self.remove_hold(key);
+        }
+        if self.state.volume_status(key).is_some() {
+            self.remove::<VolumeBackupStatus>(key);
+        }
     }
 
     /// Drops the records of a replaced volume whose node is gone. A static or named volume keeps its hold in case the node returns; a dynamic

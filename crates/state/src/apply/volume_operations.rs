@@ -107,7 +107,7 @@ impl Writer<'_> {
 
     fn add_operation(&mut self, operation: DataOperation) {
         match &operation.target {
-            None if operation.kind == OperationKind::Drill => {}
+            None if operation.kind == OperationKind::Drill || operation.is_for_upgrade => {}
             None => self.record_attempt(&operation.volume, operation.scheduled_for),
             Some(target) if !operation.is_in_place() || operation.creates_target => self.hold_for(&operation, target),
             Some(_) => {}
@@ -219,7 +219,9 @@ impl Writer<'_> {
         let target = operation.target.clone().ok_or_else(|| DataRefusal::Invalid("a backup has no commit".to_owned()))?;
         self.check_commit(operation, &target)
             .map_err(|reason| DataRefusal::Invalid(format!("{} {} cannot take effect: {reason}", operation.kind, short(&operation.id))))?;
-        self.record_succession(operation, &target);
+        if !target.is_csi() {
+            self.record_succession(operation, &target);
+        }
         let (source, now, bytes) = (operation.volume.clone(), self.now, operation.bytes);
         if operation.takes_over {
             self.put_hold(&source, HoldReason::Moved, Some(operation));
@@ -277,6 +279,7 @@ impl Writer<'_> {
         }
         match operation.status {
             _ if is_drill => self.record_drill(&operation),
+            _ if operation.is_for_upgrade => {}
             OperationStatus::Complete if is_backup => self.record_backup(&operation),
             OperationStatus::Failed if is_backup => self.record_failure(&operation.volume, &operation.error, operation.failed_phase),
             _ => {}
@@ -304,7 +307,7 @@ impl Writer<'_> {
         }
         let mut status = old.unwrap_or_default();
         edit(&mut status);
-        self.put(VolumeBackupStatus { volume: volume.clone(), ..status });
+        self.put(VolumeBackupStatus { volume: volume.lasting(), ..status });
     }
 
     fn record_attempt(&mut self, volume: &VolumeRef, scheduled_for: Timestamp) {

@@ -16,6 +16,18 @@ impl DataChange {
             Err(operations) => Self::StartSet { operations, is_privileged },
         }
     }
+
+    /// Whether this starts an operation that needs [`floe_model::backup_policy::CSI_BACKUPS_SINCE`].
+    pub(crate) fn needs_csi_backups(&self) -> bool {
+        let operations = match self {
+            Self::Start { operation, .. } => std::slice::from_ref(&**operation),
+            Self::StartSet { operations, .. } => operations,
+            _ => &[],
+        };
+        operations.iter().any(|operation| {
+            operation.is_for_upgrade || operation.volume.is_csi() || operation.target.as_ref().is_some_and(VolumeRef::is_csi)
+        })
+    }
 }
 
 impl State {
@@ -23,6 +35,9 @@ impl State {
     /// block, those that have the same writers, or had them until a purge.
     pub fn saved_with(&self, volume: &VolumeRef) -> Vec<VolumeRef> {
         let mut others = self.volumes_on(Some(&volume.node_id));
+        // Only a block puts a CSI volume into a set.
+        let covered = self.csi_data_volumes().into_iter().filter(|known| known.policy.is_some() && known.volume.node_id == volume.node_id);
+        others.extend(covered.map(|known| (known.volume.key(), known)));
         let writers = |known: &KnownVolume| -> BTreeSet<_> {
             match &known.policy {
                 Some(policy) => [(policy.job.key(), policy.alloc_name.clone())].into(),

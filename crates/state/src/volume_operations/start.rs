@@ -119,13 +119,15 @@ impl State {
             VolumeKind::Static => node.host_volumes.get(&target.name).is_some_and(|offered| offered.id.is_empty()),
             VolumeKind::Dynamic => operation.creates_target || self.host_volume(&target.id).is_some_and(|row| row.node_id == node.id),
             VolumeKind::Named => true,
+            VolumeKind::Csi => self.known_volume(&target.key()).is_some(),
         };
         if !exists {
             return Err(DataRefusal::NotFound(target.to_string()));
         }
-        require(target.is_named() || node.host_volumes.get(&target.name).is_none_or(|offered| !offered.read_only), || {
-            format!("{target} is read-only: make it writable in the node's configuration")
-        })?;
+        require(
+            target.is_named() || target.is_csi() || node.host_volumes.get(&target.name).is_none_or(|offered| !offered.read_only),
+            || format!("{target} is read-only: make it writable in the node's configuration"),
+        )?;
         let Some(known) = self.known_volume(&target.key()).filter(|_| !operation.is_in_place()) else { return Ok(()) };
         if known.is_shared_beyond(&target.namespace) && !(is_privileged && known.volume.kind == VolumeKind::Static) {
             return Err(DataRefusal::Forbidden(format!("{target} belongs to another namespace: choose another name or node")));
@@ -161,6 +163,9 @@ fn check_form(operation: &DataOperation) -> Result<(), DataRefusal> {
     })?;
     let Some(target) = &operation.target else { return Ok(()) };
     require(target.namespace == volume.namespace, || format!("a {kind} cannot change a volume's namespace"))?;
+    require(!target.is_csi() || (kind == OperationKind::Restore && operation.is_in_place()), || {
+        format!("{target} follows its job to any node, and is only restored in place")
+    })?;
     require(kind != OperationKind::Move || !operation.is_in_place(), || format!("{volume} is on that node already"))?;
     require(!operation.takes_over || (target.name == volume.name && target.is_named() == volume.is_named()), || {
         format!("{target} cannot replace {volume}: jobs find a volume by its name")

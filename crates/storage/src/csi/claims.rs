@@ -1,6 +1,6 @@
 //! The node's volume claim records, and claim release.
 //!
-//! A claim is released once its allocation has terminated on this node. The records cover mounts that the servers have revoked; the
+//! A claim is released once its allocation has terminated on this node, or its operation has ended. The records cover mounts that the servers have revoked; the
 //! servers' list covers claims without a record, as after a reboot.
 
 use super::{
@@ -9,7 +9,10 @@ use super::{
     proto, staging_name, target_name,
 };
 use floe_api::rpc::{ClaimRequest, CsiAnswer, CsiClaim, CsiError};
-use floe_model::AllocId;
+use floe_model::{
+    AllocId,
+    volume_operation::{claimant, claiming_operation},
+};
 use floe_os::Durability;
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -96,16 +99,29 @@ impl Csi {
         (name, released.await.map_err(context))
     }
 
+    /// Releases what a backup or restore has mounted.
+    pub(crate) async fn release_for(&self, operation: &str) -> Result<(), String> {
+        let Some(record) = self.records().into_iter().find(|record| record.claim.alloc == claimant(operation)) else { return Ok(()) };
+        self.release(record.claim).await.1.map_err(|error| error.message)
+    }
+
     /// Releases the claims of allocations that no longer run here. Releases are concurrent, so a hung call does not delay other volumes.
     pub async fn release_terminated(&self, is_live: impl Fn(&AllocId) -> bool) {
         let (mut running, mut in_flight, mut errors) = (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
         loop {
             let mut claims: Vec<CsiClaim> = self.records().into_iter().map(|record| record.claim).collect();
             let is_idle = claims.is_empty() && !self.has_plugins();
+            // Only the servers know which operations have ended.
+            let mut operations = None;
             if !is_idle && let Ok(CsiAnswer::Claims(listed)) = self.link.csi(ClaimRequest::List).await {
+                let running = listed.iter().filter(|claim| claim.is_of_running_operation);
+                operations = Some(running.map(|claim| claim.alloc.clone()).collect::<BTreeSet<_>>());
                 claims.extend(listed);
             }
-            claims.retain(|claim| !is_live(&claim.alloc));
+            claims.retain(|claim| match claiming_operation(&claim.alloc) {
+                Some(_) => operations.as_ref().is_some_and(|running| !running.contains(&claim.alloc)),
+                None => !is_live(&claim.alloc),
+            });
             for claim in claims.into_iter().filter(|claim| in_flight.insert(target_name(&claim.key, &claim.alloc))) {
                 running.push(self.release(claim));
             }
@@ -127,5 +143,17 @@ impl Csi {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_claim_record_keeps_its_form() {
+        let text = r#"{"claim":{"alloc":"a","key":["default","data"],"plugin_id":"p","external_id":"7","attachment":3},"is_mounted":true}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<ClaimRecord>(text).unwrap()).unwrap(), text);
     }
 }

@@ -11,10 +11,11 @@ use floe_api::rpc::{ClaimRequest, CsiAnswer, CsiClaim, CsiError};
 use floe_errors::Backoff;
 use floe_model::{
     AllocId, Allocation, Task,
-    csi::{CsiAttachment, CsiUse, CsiVolume},
+    csi::{CsiAttachment, CsiCapability, CsiKey, CsiUse, CsiVolume},
     disconnect::group_of,
     validate::mount_path,
     volume::{VolumeMount, VolumeRequest},
+    volume_operation::{claimant, claiming_operation},
 };
 use floe_runtime::{DeviceNode, TaskSpec, Volume};
 use floe_tasks::env::TaskEnv;
@@ -47,6 +48,15 @@ impl Csi {
             }
         }
         Ok(())
+    }
+}
+
+impl Csi {
+    /// Claims and mounts a volume for a backup or restore, beside any allocation on this node. The path is the same after a reboot.
+    pub(crate) async fn mount_for(&self, operation: &str, key: CsiKey) -> Result<PathBuf, String> {
+        let usage = CsiUse { key, capability: CsiCapability::default(), writes: true };
+        let request = MountRequest { csi: self, alloc: &claimant(operation), label: "", request: &VolumeRequest::default(), usage };
+        request.mount(&|_| Box::pin(async {})).await.map_err(|reason| format!("mount CSI volume {:?}: {reason}", request.usage.key.1))
     }
 }
 
@@ -120,13 +130,18 @@ impl MountRequest<'_> {
     }
 
     async fn publish(&self, plugin: &Plugin, volume: &CsiVolume, attachment: CsiAttachment) -> Result<(), CsiError> {
+        // The servers have chosen how an operation uses the volume.
+        let (modes, options) = match claiming_operation(self.alloc) {
+            Some(_) => (attachment.capability, attachment.mount_options.clone()),
+            None => (self.usage.capability, volume.mount_options_for(self.request)),
+        };
         let request = proto::NodePublish {
             volume_id: volume.external_id.clone(),
             publish_context: attachment.publish_context.clone(),
             staging_path: plugin.staging_path(&self.usage.key),
             target_path: plugin.path(&target_name(&self.usage.key, self.alloc)),
-            capability: Some(capability(self.usage.capability, volume.mount_options_for(self.request).as_ref())),
-            readonly: !self.usage.writes,
+            capability: Some(capability(modes, options.as_ref())),
+            readonly: !self.usage.writes || modes.access_mode.is_read_only(),
             secrets: volume.secrets.clone(),
             context: volume.context.clone(),
         };

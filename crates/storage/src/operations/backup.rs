@@ -11,6 +11,7 @@ pub(super) fn labels(operation: &str, volume: &StepVolume, step: &StepBackup, no
         namespace: volume.namespace.to_string(),
         is_named: volume.kind == StepVolumeKind::Named,
         is_dynamic: matches!(volume.kind, StepVolumeKind::Dynamic(_)),
+        is_csi: volume.kind == StepVolumeKind::Csi,
         name: volume.name.clone(),
         node_name: node.name.clone(),
         node_id: node.id.to_string(),

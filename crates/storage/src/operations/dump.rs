@@ -9,9 +9,9 @@ use super::{
     swap::{Phase, Restore},
 };
 use crate::disk::Space;
-use floe_api::rpc::{StepCommand, StepResult};
-use floe_model::Namespace;
-use floe_restic::{Repository, VolumeLabels};
+use floe_api::rpc::{StepBackup, StepCommand, StepResult};
+use floe_model::{AllocId, Namespace, ids::short};
+use floe_restic::{PARTIAL_DUMP, Repository, Summary, UPGRADE_DUMP, VolumeLabels};
 use serde::{Deserialize, Serialize};
 use std::{
     fs,
@@ -32,6 +32,42 @@ pub enum CommandPipe {
     Input(oneshot::Sender<pipe::Sender>),
     /// Its standard output.
     Output(oneshot::Sender<pipe::Receiver>),
+}
+
+/// A command to run in a task.
+pub struct Invocation {
+    /// The command, and its task.
+    pub command: StepCommand,
+    /// The pipe that the caller takes.
+    pub pipe: Option<CommandPipe>,
+    /// The allocation and the task whose network it gets in place of its own.
+    pub network_of: Option<(AllocId, String)>,
+}
+
+impl From<&StepCommand> for Invocation {
+    fn from(command: &StepCommand) -> Self {
+        Self { command: command.clone(), pipe: None, network_of: None }
+    }
+}
+
+/// Why a command, or the work around it, did not succeed.
+pub struct CommandError {
+    /// The message, with the beginning and the end of the command's output.
+    pub message: String,
+    /// Whether the command has ended by itself with an error.
+    pub has_exited: bool,
+}
+
+impl From<String> for CommandError {
+    fn from(message: String) -> Self {
+        Self { message, has_exited: false }
+    }
+}
+
+impl From<CommandError> for String {
+    fn from(error: CommandError) -> Self {
+        error.message
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +92,9 @@ impl ScratchUse {
     pub(super) fn of(place: &Place, labels: &VolumeLabels, is_drill: bool) -> Option<Self> {
         let load = (!labels.dump.is_empty()).then_some(LoadPhase::Pending);
         let numbers: Vec<u32> = labels.owner.split('.').map_while(|number| number.parse().ok()).collect();
-        let owner = numbers.try_into().ok().filter(|_| !place.is_named());
+        // An imported dump records none.
+        let present = || place.path.metadata().ok().map(|top| [top.uid(), top.gid(), top.mode() & 0o7777]);
+        let owner = numbers.try_into().ok().or_else(present).filter(|_| !place.is_named());
         (is_drill || load.is_some()).then(|| Self { namespace: place.volume.namespace.clone(), is_drill, load, owner })
     }
 }
@@ -119,7 +157,7 @@ pub(super) async fn save(
     repository: &Repository,
     place: Place,
     mut labels: VolumeLabels,
-    command: &StepCommand,
+    (command, step): (&StepCommand, &StepBackup),
     run: &RunCommand,
     control: &Control,
 ) -> Result<StepResult, String> {
@@ -129,16 +167,55 @@ pub(super) async fn save(
     }
     labels.bytes = usage.bytes;
     labels.owner = format!("{}.{}.{}", top.uid(), top.gid(), top.mode() & 0o7777);
+    let dump = Invocation { network_of: step.network_of.clone(), ..command.into() };
+    let (summary, warning) = match (store_output(repository, &labels, dump, run, control).await, &step.salvage) {
+        (Err(error), Some(salvage)) if error.has_exited => {
+            let labels = VolumeLabels { consistency: PARTIAL_DUMP.to_owned(), set: None, ..labels };
+            return Err(save_rest(repository, &labels, salvage, run, control).await + &error.message);
+        }
+        (stored, _) => stored?,
+    };
+    let (id, host) = (&summary.snapshot, &labels.node_name);
+    let marked =
+        if labels.consistency == UPGRADE_DUMP { repository.offer_dump(id, host).await } else { repository.confirm_dump(id, host).await };
+    marked.map_err(|error| error.to_string())?;
+    Ok(StepResult { bytes: usage.bytes, snapshot: summary.snapshot, bytes_added: summary.bytes_added, warning, ..StepResult::default() })
+}
+
+/// Saves what is not damaged. Returns what to say of that before the dump's error, since the backup has failed all the same.
+async fn save_rest(repository: &Repository, labels: &VolumeLabels, salvage: &StepCommand, run: &RunCommand, control: &Control) -> String {
+    let saved = async {
+        let (summary, left_out) = store_output(repository, labels, salvage.into(), run, control).await?;
+        repository.offer_dump(&summary.snapshot, &labels.node_name).await.map_err(|error| error.to_string())?;
+        Ok::<_, CommandError>((summary.snapshot, left_out))
+    };
+    match saved.await {
+        Ok((id, left_out)) => {
+            let id = short(&id);
+            format!("the database is damaged: {left_out}. The rest is saved as the partial dump {id}, which needs -backup {id}. Before, ")
+        }
+        // It has found no damaged object, so the dump's own error says it all.
+        Err(error) if error.has_exited => String::new(),
+        Err(error) => format!("no partial dump is saved: {}. Before, ", error.message),
+    }
+}
+
+/// Saves a command's output as an unconfirmed dump. Returns the command's warnings too.
+async fn store_output(
+    repository: &Repository,
+    labels: &VolumeLabels,
+    invocation: Invocation,
+    run: &RunCommand,
+    control: &Control,
+) -> Result<(Summary, String), CommandError> {
     let (sender, output) = oneshot::channel();
     let store = async {
         let Ok(output) = output.await else { return Ok(None) };
         let Some(pipe) = unless_empty(output).await.map_err(|error| format!("read the dump: {error}"))? else { return Ok(None) };
-        repository.save_dump(pipe, &labels, &control.progress()).await.map(Some).map_err(|error| error.to_string())
+        Ok(Some(repository.save_dump(pipe, labels, &control.progress()).await.map_err(|error| error.to_string())?))
     };
-    let (saved, ()) = tokio::try_join!(store, run(command.clone(), Some(CommandPipe::Output(sender))))?;
-    let summary = saved.ok_or("the dump command wrote nothing to its standard output")?;
-    repository.confirm_dump(&summary.snapshot, &labels.node_name).await.map_err(|error| error.to_string())?;
-    Ok(StepResult { bytes: usage.bytes, snapshot: summary.snapshot, bytes_added: summary.bytes_added, ..StepResult::default() })
+    let (saved, warning) = tokio::try_join!(store, run(Invocation { pipe: Some(CommandPipe::Output(sender)), ..invocation }))?;
+    Ok((saved.ok_or_else(|| "the dump command wrote nothing to its standard output".to_owned())?, warning))
 }
 
 async fn unless_empty(output: pipe::Receiver) -> std::io::Result<Option<OwnedFd>> {
@@ -146,33 +223,36 @@ async fn unless_empty(output: pipe::Receiver) -> std::io::Result<Option<OwnedFd>
     (rustix::io::ioctl_fionread(&output)? > 0).then(|| output.into_blocking_fd()).transpose()
 }
 
-/// The `Load` step.
+/// The `Load` step. Returns the commands' warnings.
 pub(super) async fn load(
     repository: &Repository,
     journal: Journal,
     [load, check]: [Option<&StepCommand>; 2],
     run: &RunCommand,
     control: &Control,
-) -> Result<(), String> {
+) -> Result<String, String> {
     let opened = journal.clone();
     let mut restore = blocking(move || begin_load(&opened)).await?;
     let commands = async {
+        let mut warnings = Vec::new();
         if restore.phase == Phase::Prepared {
-            feed(repository, &restore.snapshot, load.ok_or("the backup is a dump, but there is no load command")?, run).await?;
+            let load = load.ok_or("the backup is a dump, but there is no load command")?;
+            warnings.push(feed(repository, &restore.snapshot, load, run).await?);
         }
         if let Some(check) = check {
-            run(check.clone(), None).await?;
+            warnings.push(run(check.into()).await?);
         }
-        Ok(())
+        warnings.retain(|warning| !warning.is_empty());
+        Ok(warnings.join("; "))
     };
-    control.cancellable(restore.while_space_lasts(commands)).await?;
+    let warning = control.cancellable(restore.while_space_lasts(commands)).await?;
     blocking(move || {
         if restore.is_dump() && files::measure(&restore.new_content())?.files == 0 {
             return Err("the load command left the volume empty: the task keeps its data at another path".to_owned());
         }
         files::sync_disk(&restore.staging)?;
         restore.phase = Phase::Staged;
-        journal.save(&restore)
+        journal.save(&restore).map(|()| warning)
     })
     .await
 }
@@ -189,15 +269,15 @@ fn begin_load(journal: &Journal) -> Result<Restore, String> {
 }
 
 /// Either side's failure usually fails the other, so both are reported.
-async fn feed(repository: &Repository, snapshot: &str, command: &StepCommand, run: &RunCommand) -> Result<(), String> {
+async fn feed(repository: &Repository, snapshot: &str, command: &StepCommand, run: &RunCommand) -> Result<String, String> {
     let (sender, input) = oneshot::channel::<pipe::Sender>();
     let write = async {
         let Ok(input) = input.await else { return Ok(()) };
         let pipe = input.into_blocking_fd().map_err(|error| error.to_string())?;
         repository.read_dump(snapshot, pipe).await.map_err(|error| format!("the dump was not read to its end: {error}"))
     };
-    match tokio::join!(run(command.clone(), Some(CommandPipe::Input(sender))), write) {
-        (Err(first), Err(second)) => Err(format!("{first}; {second}")),
-        (loaded, written) => loaded.and(written),
+    match tokio::join!(run(Invocation { pipe: Some(CommandPipe::Input(sender)), ..command.into() }), write) {
+        (Err(first), Err(second)) => Err(format!("{}; {second}", first.message)),
+        (loaded, written) => written.and(loaded.map_err(String::from)),
     }
 }

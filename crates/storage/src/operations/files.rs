@@ -75,6 +75,17 @@ pub(super) fn measure(path: &Path) -> Result<Usage, String> {
     Ok(usage)
 }
 
+/// Whether a directory has a file with content, at any depth.
+pub(super) fn has_data(directory: &impl AsRawFd) -> io::Result<bool> {
+    let mut found = false;
+    let look = |WalkEntry { metadata, .. }: WalkEntry<'_>| {
+        found = metadata.is_file() && metadata.len() > 0;
+        if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    walk(Path::new(&format!("/proc/self/fd/{}/.", directory.as_raw_fd())), look)?;
+    Ok(found)
+}
+
 /// Removes a file or tree, if it exists. An interrupted restic may still be creating files in it.
 pub(super) fn remove(path: &Path) -> Result<(), String> {
     let mut attempts = 0;

@@ -32,9 +32,20 @@ impl Place {
             StepVolumeKind::Named => {
                 is_valid_name(&volume.name).then(|| (paths.named_volumes(volume.namespace.as_str()).join(&volume.name), false))
             }
+            StepVolumeKind::Csi => None,
         };
         let (path, is_read_only) = found.ok_or_else(|| format!("this node has no {volume}"))?;
         Ok(Self { volume: volume.clone(), path, is_read_only })
+    }
+
+    /// A CSI volume at this path.
+    pub(super) fn of_csi(volume: &StepVolume, path: PathBuf) -> Self {
+        Self { volume: volume.clone(), path, is_read_only: false }
+    }
+
+    /// Whether the volume has no entry at all.
+    pub(super) fn is_empty(&self) -> bool {
+        fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_none())
     }
 
     pub(super) fn is_named(&self) -> bool {

@@ -14,7 +14,7 @@ use super::{
     journal::{Journal, Record},
 };
 use floe_node::crash;
-use floe_restic::VOLUME_ENTRY;
+use floe_restic::{STAGING_PREFIX, VOLUME_ENTRY};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File},
@@ -176,6 +176,19 @@ pub(super) fn finish(journal: &Journal) -> Result<(), String> {
         Some(restore) => clean_up(&restore, journal),
         None => Ok(()),
     }
+}
+
+/// Deletes what earlier restores of a CSI volume have left in it, once another has replaced its content. Their journals are on the
+/// nodes that were lost meanwhile.
+pub(super) fn remove_abandoned_staging(restore: &Restore) -> Result<(), String> {
+    for entry in fs::read_dir(&restore.volume).map_err(failed("list", &restore.volume))? {
+        let path = entry.map_err(failed("list", &restore.volume))?.path();
+        let is_staging = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(STAGING_PREFIX.as_bytes()));
+        if is_staging && path != restore.staging && !path.is_symlink() && path.join("new").is_dir() {
+            files::remove(&path)?;
+        }
+    }
+    Ok(())
 }
 
 fn clean_up(restore: &Restore, journal: &Journal) -> Result<(), String> {

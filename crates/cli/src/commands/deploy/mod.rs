@@ -7,7 +7,7 @@ mod volumes;
 use super::{
     block_on,
     build::{BuildHost, BuildOptions, Dockerfiles, Store, Transfer, attach_uploads, default_file},
-    client, compose, connect, job, plan, scope, source,
+    client, compose, connect, job, plan, scope, source, volume,
 };
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
 use anyhow::Context;
@@ -19,6 +19,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         Some(destination) => Store::Remote(Arc::new(BuildHost::new(destination)?)),
         None => Store::Local,
     };
+    anyhow::ensure!(!args.ignore_errors || args.upgrade.is_some() || args.from.is_some(), "-ignore-errors is for -upgrade and -from");
     let is_compose = is_compose(args);
     let files = if args.files.is_empty() && !is_compose { vec![default_file()?] } else { args.files.clone() };
     anyhow::ensure!(is_compose || args.compose == Default::default(), "-node, -env-file and -profile are for Compose projects");
@@ -80,11 +81,12 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         // The rollout needs no connection to the build host.
         drop(store);
         let request = |sources: &[_]| release::request(sources, left_out.clone(), &file.file, args);
+        let mut upgraded = None;
         if let Some(client) = sources.first().map(|first| job::job_client(&client, &first.job)) {
-            provide_volumes(global, &client, &request(&sources), &mut sources, &query, args).await?;
+            upgraded = provide_volumes(global, &client, &request(&sources), &mut sources, &query, args).await?;
         }
         let reason = match release::run(&client, &sources, request(&sources), &query, args).await? {
-            release::Attempt::Ended(code) => return Ok(code),
+            release::Attempt::Ended(code) => return Ok(conclude(&client, &sources, upgraded, code, args).await),
             release::Attempt::Impossible(reason) => reason,
         };
         anyhow::ensure!(global.named_app.is_none(), "a named app needs a release, but {reason}");
@@ -106,6 +108,26 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         };
         job::submit_all(&client, sources, &run).await
     })
+}
+
+/// What follows a release that has ended with `code`: the probe of its backups, and the first dump after an upgrade.
+async fn conclude(
+    client: &ApiClient,
+    sources: &[source::Source],
+    upgraded: Option<upgrade::Upgraded>,
+    code: ExitCode,
+    args: &DeployArgs,
+) -> ExitCode {
+    let is_running = code == ExitCode::SUCCESS && !args.dry_run && !args.detach;
+    if is_running {
+        volume::probe_backups(client, sources.iter().map(|source| &source.job)).await;
+    }
+    match upgraded {
+        Some(upgraded) if is_running => upgraded.dump().await,
+        Some(upgraded) => upgraded.advise_dump(),
+        None => {}
+    }
+    code
 }
 
 /// Prints the target, and returns it.
@@ -145,12 +167,13 @@ async fn provide_volumes(
     sources: &mut [source::Source],
     query: &scope::Query,
     args: &DeployArgs,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<upgrade::Upgraded>> {
+    let mut upgraded = None;
     if let Some(volume) = &args.upgrade {
-        upgrade::run(client, request, query, volume, args.dry_run).await?;
+        upgraded = upgrade::run(client, request, query, volume, args).await?;
     }
     if args.dry_run {
-        return Ok(());
+        return Ok(None);
     }
     let namespace = client.namespace().unwrap_or_default();
     let mut app = request.app.clone();
@@ -158,11 +181,13 @@ async fn provide_volumes(
     if app.is_empty() && args.from.is_some() && sources.iter().any(|source| source.job.uses_database_features()) {
         app = client.call(endpoint::PlanRelease, query, request).await?.value.release.app;
     }
+    let load = volumes::Load { app: &app, ignores_errors: args.ignore_errors };
     match (&global.stage, args.from.as_deref()) {
-        (Some(_), from) => volumes::provide(client, namespace, sources, from, &app, global.named_app.is_some()).await,
-        (None, Some(from)) => volumes::bring_along(client, namespace, sources, from, &app).await,
-        (None, None) => Ok(()),
+        (Some(_), from) => volumes::provide(client, namespace, sources, from, load, global.named_app.is_some()).await?,
+        (None, Some(from)) => volumes::bring_along(client, namespace, sources, from, load).await?,
+        (None, None) => {}
     }
+    Ok(upgraded)
 }
 
 fn needs_release(args: &DeployArgs) -> bool {
@@ -191,13 +216,13 @@ async fn release_project(global: &Global, client: &ApiClient, project: &compose:
     if !args.dry_run {
         uploads.send(client).await?;
     }
-    provide_volumes(global, client, &request(&sources), &mut sources, &query, args).await?;
-    match release::run(client, &sources, request(&sources), &query, args).await? {
+    let upgraded = provide_volumes(global, client, &request(&sources), &mut sources, &query, args).await?;
+    let code = match release::run(client, &sources, request(&sources), &query, args).await? {
         release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
-        release::Attempt::Ended(code) if code != ExitCode::SUCCESS || args.dry_run || args.detach => Ok(code),
-        release::Attempt::Ended(code) => compose::warn_of_outcome(client, app, &sources)
-            .await
-            .map(|()| code)
-            .context("the release succeeded, but its tasks cannot be read"),
+        release::Attempt::Ended(code) => conclude(client, &sources, upgraded, code, args).await,
+    };
+    if code == ExitCode::SUCCESS && !args.dry_run && !args.detach {
+        compose::warn_of_outcome(client, app, &sources).await.context("the release succeeded, but its tasks cannot be read")?;
     }
+    Ok(code)
 }

@@ -22,6 +22,14 @@ use floe_model::{
 };
 use std::process::ExitCode;
 
+/// How a dump is loaded into a new volume.
+#[derive(Clone, Copy)]
+pub(super) struct Load<'a> {
+    /// The app whose secrets the scratch task reads.
+    pub(super) app: &'a str,
+    pub(super) ignores_errors: bool,
+}
+
 /// The namespace's own volumes. A static one belongs to its node.
 pub(super) async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
     let all = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
@@ -29,7 +37,7 @@ pub(super) async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiE
 }
 
 fn is_of_kind(wanted: &DataVolume, kind: &str) -> bool {
-    wanted.is_named == (kind == VolumeKind::Named.as_str())
+    wanted.is_named == (kind == VolumeKind::Named.as_str()) && wanted.is_csi == (kind == VolumeKind::Csi.as_str())
 }
 
 pub(super) fn find<'v>(all: &'v [VolumeOverview], wanted: &DataVolume) -> Option<&'v VolumeOverview> {
@@ -46,7 +54,7 @@ pub(super) async fn provide(
     stage: &str,
     sources: &mut [Source],
     from: Option<&str>,
-    app: &str,
+    load: Load<'_>,
     is_named_app: bool,
 ) -> anyhow::Result<()> {
     let wanted = written_volumes(sources.iter().map(|source| &source.job));
@@ -55,7 +63,7 @@ pub(super) async fn provide(
         return Ok(());
     }
     if let Some(from) = from {
-        restore_missing(client, stage, &wanted, from, sources, app).await?;
+        restore_missing(client, stage, &wanted, from, sources, load).await?;
     }
     let existing = list(client).await?;
     let mut nodes: Vec<_> = wanted.iter().filter_map(|volume| Some((volume, find(&existing, volume)?.volume.node_id.clone()))).collect();
@@ -81,7 +89,7 @@ pub(super) async fn provide(
 }
 
 /// Copies the named volumes of an app that comes from another namespace, through a new backup. A host volume stays where it is.
-pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[Source], from: &str, app: &str) -> anyhow::Result<()> {
+pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[Source], from: &str, load: Load<'_>) -> anyhow::Result<()> {
     let mut wanted = written_volumes(sources.iter().map(|source| &source.job));
     wanted.retain(|volume| volume.is_named);
     ensure!(!wanted.is_empty(), "-from: the jobs write no named volume");
@@ -113,7 +121,7 @@ pub(super) async fn bring_along(client: &ApiClient, namespace: &str, sources: &[
         let code = volume::started(&old, &[operation], VolumeWaitArgs { detach: false, json: false }).await?;
         ensure!(code == ExitCode::SUCCESS, "the {wanted} is not backed up, so nothing was deployed");
     }
-    restore_missing(client, namespace, &wanted, from, sources, app).await
+    restore_missing(client, namespace, &wanted, from, sources, load).await
 }
 
 async fn restore_missing(
@@ -122,7 +130,7 @@ async fn restore_missing(
     wanted: &[DataVolume],
     from: &str,
     sources: &[Source],
-    app: &str,
+    load: Load<'_>,
 ) -> anyhow::Result<()> {
     let existing = list(client).await?;
     let (kept, missing): (Vec<_>, Vec<_>) = wanted.iter().partition(|volume| find(&existing, volume).is_some());
@@ -155,11 +163,12 @@ async fn restore_missing(
             target_name: volume.name.clone(),
             target_node: writers.find_map(pinned_node).unwrap_or_default().to_owned(),
             only: true,
-            app: job.as_ref().map(|_| app.to_owned()).unwrap_or_default(),
+            app: job.as_ref().map(|_| load.app.to_owned()).unwrap_or_default(),
             job,
             ..VolumeRestoreRequest::default()
         };
-        let operation = client.call(endpoint::RestoreVolume, &[], &request).await.with_context(|| format!("restore {volume}"))?.value;
+        let query = volume::load_query(load.ignores_errors);
+        let operation = client.call(endpoint::RestoreVolume, &query, &request).await.with_context(|| format!("restore {volume}"))?.value;
         let code = volume::started(client, &[operation], VolumeWaitArgs { detach: false, json: false }).await?;
         ensure!(code == ExitCode::SUCCESS, "the {volume} is not restored, so nothing was deployed");
     }

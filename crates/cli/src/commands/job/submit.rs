@@ -69,7 +69,14 @@ pub(crate) async fn submit_all(client: &ApiClient, mut sources: Vec<Source>, arg
         }));
         submitted.push(Submitted { client, job: &source.job, response });
     }
-    if args.detach { Ok(ExitCode::SUCCESS) } else { follow_all(&submitted, args, &mut progress).await }
+    if args.detach {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let code = follow_all(&submitted, args, &mut progress).await?;
+    if code == ExitCode::SUCCESS {
+        crate::commands::volume::probe_backups(client, sources.iter().map(|source| &source.job)).await;
+    }
+    Ok(code)
 }
 
 async fn validate(client: &ApiClient, sources: &[Source]) -> anyhow::Result<()> {

@@ -54,7 +54,7 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
         [only] if typed.len() >= output::id(&only.volume.volume_id, false).len() => only.volume.name.clone(),
         _ => typed.to_owned(),
     });
-    let filters = [("name", name), ("kind", args.select.kind.clone())];
+    let filters = [("name", name), ("kind", args.select.kind.clone()), ("all", args.all.then(|| true.to_string()))];
     let filters: Vec<_> = filters.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
     let mut all = client.call(endpoint::VolumeBackups, &filters, &()).await?.value;
     if let Some(node) = args.select.node.as_deref() {
@@ -77,12 +77,22 @@ pub(super) async fn list(client: &ApiClient, args: &VolumeBackupsArgs) -> anyhow
 
 pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> anyhow::Result<ExitCode> {
     let (first, rest) = args.volumes.split_first().context("name a volume")?;
+    let snapshot_id = match &args.file {
+        Some(file) => {
+            ensure!(rest.is_empty(), "-file is the dump of one volume: name only that");
+            let can_ask = std::io::stdin().is_terminal() && file != "-";
+            ensure!(args.yes || can_ask, "nothing was restored: this replaces the content of volume {first:?}. Add -yes to confirm that");
+            super::database::import(client, &selector(first, &args.select), file).await?
+        }
+        None => args.backup.clone().unwrap_or_default(),
+    };
+    let query = operation::load_query(args.ignore_errors);
     let mut request = VolumeRestoreRequest {
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
         only: args.only || (compat::keeps(compat::Release::V0_1) && !args.undo),
         undo: args.undo,
-        snapshot_id: args.backup.clone().unwrap_or_default(),
+        snapshot_id,
         in_place: true,
         target_name: args.to.clone().unwrap_or_default(),
         target_node: args.to_node.clone().unwrap_or_default(),
@@ -93,7 +103,7 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
     if offers_set {
         name_whole_set(client, &mut request).await?;
     }
-    let planned = client.call(endpoint::RestoreVolume, &[], &request).await?.value;
+    let planned = client.call(endpoint::RestoreVolume, &query, &request).await?.value;
     let effects: Vec<String> = operation::with_sets(std::slice::from_ref(&planned)).iter().filter_map(replacement).collect();
     if request.together.len() > rest.len() && !effects.is_empty() {
         output::note("These volumes were saved together. To restore only those that you name, add -only.");
@@ -112,7 +122,7 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         part.snapshot_id = by_name.or_else(by_id).map(|other| other.snapshot_id.clone()).unwrap_or_default();
     }
     (request.snapshot_id, request.dry_run) = (planned.snapshot_id, false);
-    let started = client.call(endpoint::RestoreVolume, &[], &request).await.map_err(start_error)?.value;
+    let started = client.call(endpoint::RestoreVolume, &query, &request).await.map_err(start_error)?.value;
     let named = if rest.is_empty() { vec![started] } else { operation::with_sets(&[started]) };
     operation::started(client, &named, args.wait).await
 }

@@ -1,5 +1,6 @@
 //! The CSI forms of `floe volume ...`, and `floe plugin status`.
 
+use super::overview;
 use super::text::capacity;
 use crate::{
     args::{PluginCommand, VolumeFileArgs, VolumeSnapshotCommand, VolumeStatusArgs},
@@ -7,6 +8,7 @@ use crate::{
     output::{self, REGION, View, pairs, row, table},
 };
 use anyhow::{Context, bail};
+use floe_api::types::VolumeOverview;
 use floe_api::{
     ApiClient,
     route::endpoint,
@@ -56,10 +58,16 @@ fn state(found: &CsiVolumeDetails) -> String {
     })
 }
 
-pub(super) fn listing(client: &ApiClient, all: &[CsiVolumeDetails]) -> View {
-    table(row!["ID", namespace_column(client), "Name", "Plugin ID", "Capacity", "State", "Access Mode"], all, |found| {
+fn data_of<'d>(found: &CsiVolumeDetails, data: &'d [VolumeOverview]) -> Option<&'d VolumeOverview> {
+    data.iter().find(|own| own.namespace == found.volume.namespace && own.volume.name == found.volume.id)
+}
+
+pub(super) fn listing(client: &ApiClient, all: &[CsiVolumeDetails], data: &[VolumeOverview]) -> View {
+    let [_, backup, hold] = overview::COLUMNS.map(|title| output::when(!data.is_empty(), title));
+    table(row!["ID", namespace_column(client), "Name", "Plugin ID", "Capacity", "State", "Access Mode", backup, hold], all, |found| {
         let CsiVolumeDetails { volume: v, status } = found;
-        row![v.id, v.namespace, v.name, v.plugin_id, capacity(v.capacity_bytes), state(found), status.access_mode]
+        let [_, backup, hold] = data_of(found, data).map_or_else(|| ["-"; 3].map(str::to_owned), overview::cells);
+        row![v.id, v.namespace, v.name, v.plugin_id, capacity(v.capacity_bytes), state(found), status.access_mode, backup, hold]
     })
 }
 
@@ -89,7 +97,9 @@ pub(super) async fn status(client: &ApiClient, prefix: &str, args: &VolumeStatus
         let allocs: Vec<String> = attachment.claims.keys().map(|id| output::id(id.as_str(), args.verbose)).collect();
         row![output::id(node, args.verbose), attachment.state, allocs.join(","), attachment.error]
     });
-    Ok(keys.then(attachments.or("No node has this volume").titled("Attachments")))
+    let data = overview::of_csi_volumes(client).await?;
+    let data = data_of(&found, &data).map(|own| overview::data(own, args.verbose)).unwrap_or_default();
+    Ok(keys.then(attachments.or("No node has this volume").titled("Attachments")).then(data))
 }
 
 pub(super) async fn detach(client: &ApiClient, volume: &str, node: &str) -> anyhow::Result<View> {

@@ -10,7 +10,8 @@ mod repository;
 mod text;
 
 pub(super) use csi::plugin_command;
-pub(super) use operation::{EXIT_INTERRUPTED, patiently, started};
+pub(super) use database::probe_backups;
+pub(super) use operation::{EXIT_INTERRUPTED, follow, load_query, patiently, started};
 pub(super) use relocate::Moves;
 pub(super) use text::{last_drill, namespace_flag};
 
@@ -270,7 +271,9 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<V
     let on_node = [("node_id", node.clone())];
     if kind == Some(CSI) {
         anyhow::ensure!(args.node_pool.is_none(), "-node-pool is for host volumes");
-        return View::json_or(args.json, &csi::list(client, &on_node).await?, |all| csi::listing(client, all).or("No CSI volumes found"));
+        return View::json_or(args.json, &csi::list(client, &on_node).await?, |all| {
+            csi::listing(client, all, &[]).or("No CSI volumes found")
+        });
     }
     // Without -all, the JSON and the table of `-type host` are what scripts written for Nomad expect.
     let has_dynamic = kind.is_none_or(|kind| kind == HOST_VOLUME || kind == VolumeKind::Dynamic.as_str());
@@ -290,9 +293,10 @@ async fn status(client: &ApiClient, args: &VolumeStatusArgs) -> anyhow::Result<V
     }
     let csi_volumes =
         if kind.is_none() && args.node_pool.is_none() { csi::list(client, &on_node).await.unwrap_or_default() } else { Vec::new() };
+    let csi_data = if csi_volumes.is_empty() { Vec::new() } else { overview::of_csi_volumes(client).await? };
     let dynamic = list(client, &found, &data, args.verbose).when(csi_volumes.is_empty() || !found.is_empty());
     let others = overview::listing(client, &others).titled_if_any("Static and Named Volumes");
-    Ok(dynamic.then(csi::listing(client, &csi_volumes).titled_if_any("CSI Volumes")).then(others))
+    Ok(dynamic.then(csi::listing(client, &csi_volumes, &csi_data).titled_if_any("CSI Volumes")).then(others))
 }
 
 fn list(client: &ApiClient, found: &[HostVolumeStub], data: &[VolumeOverview], verbose: bool) -> View {

@@ -5,16 +5,25 @@
 use super::text::{ago, describe, namespace_flag, node_name, selection, time_and_age};
 use crate::{
     args::{VolumeOperationCommand, VolumeWaitArgs},
-    commands::{connect::namespace_column, resolve},
+    commands::{
+        alloc::{CrashOutput, Run},
+        connect::namespace_column,
+        resolve,
+    },
     output::{self, Progress, REGION, View, pairs, row, table},
 };
 use anyhow::Context;
 use floe_api::{
-    ApiClient, ApiError, Reason,
+    ApiClient, ApiError, Reason, Rows,
     route::endpoint,
     types::{VolumeLocation, VolumeOperationDetails as Operation, VolumeOverview, VolumeProgress, VolumeSetMember},
 };
-use floe_model::volume_operation::{OperationKind, OperationStatus};
+use floe_model::{
+    Nanos,
+    ids::short,
+    scratch::SCRATCH_INFIX,
+    volume_operation::{OperationKind, OperationStatus},
+};
 use std::{
     process::ExitCode,
     time::{Duration, Instant},
@@ -54,6 +63,11 @@ pub(super) fn start_error(error: ApiError) -> anyhow::Error {
     };
     let error = anyhow::Error::from(error);
     if is_in_doubt { error.context(format!("the operation may have started; see floe volume operation list{REGION}")) } else { error }
+}
+
+/// The query of a restore with or without `-ignore-errors`.
+pub(in crate::commands) fn load_query(ignores_errors: bool) -> Vec<(&'static str, String)> {
+    Vec::from_iter(ignores_errors.then(|| ("ignore_errors", true.to_string())))
 }
 
 /// New operations, followed by the rest of their sets.
@@ -112,6 +126,9 @@ async fn monitor(client: &ApiClient, operations: &[Operation], json: bool) -> an
         if !ended.warning.is_empty() {
             output::warning(&ended.warning);
         }
+        if has_status(&ended, OperationStatus::Failed) && !json {
+            show_scratch_output(client, &ended).await;
+        }
         if !has_status(&ended, OperationStatus::Complete) {
             output::error(&anyhow::anyhow!(failure(&ended)));
             code = ExitCode::FAILURE;
@@ -120,6 +137,36 @@ async fn monitor(client: &ApiClient, operations: &[Operation], json: bool) -> an
         }
     }
     Ok(code)
+}
+
+/// Prints what the tasks of a failed operation's scratch job wrote, such as an image's reason not to start. The operation's error
+/// cannot have that, because more tokens may read it than may read logs.
+async fn show_scratch_output(client: &ApiClient, operation: &Operation) {
+    if is_kind(operation, OperationKind::Backup) || is_kind(operation, OperationKind::Move) {
+        return;
+    }
+    let (client, suffix) = (client.in_namespace(operation.namespace.as_str()), format!("{SCRATCH_INFIX}{}", short(&operation.id)));
+    let allocs = async {
+        let Some(job) = client.jobs(Rows::default()).await?.into_iter().find(|job| job.id.as_str().ends_with(&suffix)) else {
+            return Ok(Vec::new());
+        };
+        client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await.map(|allocs| allocs.value)
+    };
+    let allocs = allocs.await.unwrap_or_else(|error: ApiError| {
+        output::note(&format!("The output of a scratch task is not shown: {error}"));
+        Vec::new()
+    });
+    let (mut crashes, mut progress) = (CrashOutput::default(), Progress::new());
+    for alloc in &allocs {
+        for (task, state) in &alloc.task_states {
+            match state.events.iter().rfind(|own| own.fails_task).filter(|_| state.started_at.is_never()) {
+                Some(failure) => {
+                    progress.println(&format!("  task {task:?} did not start: {}", output::one_line(&failure.display_message)))
+                }
+                None => crashes.show(&client, &mut progress, alloc, task, Run::of(&[], 0)).await,
+            }
+        }
+    }
 }
 
 /// Repeats a read while the cluster is unavailable. `on_outage` is called at its start.
@@ -144,7 +191,7 @@ pub(in crate::commands) async fn patiently<T>(
 }
 
 /// Polls an operation until it has ended, and shows its progress unless `is_quiet`.
-async fn follow(client: &ApiClient, operation: &Operation, is_quiet: bool) -> anyhow::Result<Operation> {
+pub(in crate::commands) async fn follow(client: &ApiClient, operation: &Operation, is_quiet: bool) -> anyhow::Result<Operation> {
     let (mut progress, mut shown, mut shown_at) = (Progress::new(), String::new(), Instant::now());
     let query = in_namespace(operation);
     loop {
@@ -212,6 +259,9 @@ fn consistency(name: &str) -> String {
         "live" | "dump" => " (no task was stopped)",
         "stop" => " (the volume's users were stopped for the final pass)",
         "snapshot" => " (read from a file system snapshot)",
+        "partial" => " (a dump without the damaged objects)",
+        "upgrade" => " (a dump by the new image's tools)",
+        "imported" => " (a dump from a file)",
         _ => "",
     };
     format!("{name}{meaning}")
@@ -220,11 +270,12 @@ fn consistency(name: &str) -> String {
 /// The consistency of the backup that an operation wrote or read. Only the records of the backup say whether commands ran.
 async fn recorded_consistency(client: &ApiClient, operation: &Operation) -> Option<String> {
     let (query, id) = (in_namespace(operation), &operation.snapshot_id);
+    let with = |name| [query.to_vec(), vec![(name, true.to_string())]].concat();
     if is_kind(operation, OperationKind::Backup) {
-        let volumes = client.call(endpoint::VolumeOverviews, &query, &()).await.ok()?.value;
+        let volumes = client.call(endpoint::VolumeOverviews, &with("csi"), &()).await.ok()?.value;
         return Some(volumes.into_iter().find(|found| found.last_backup_id == *id)?.last_consistency);
     }
-    let backups = client.call(endpoint::VolumeBackups, &query, &()).await.ok()?.value;
+    let backups = client.call(endpoint::VolumeBackups, &with("all"), &()).await.ok()?.value;
     Some(backups.into_iter().find(|backup| backup.id.starts_with(id))?.consistency)
 }
 

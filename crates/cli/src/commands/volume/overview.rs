@@ -18,7 +18,17 @@ pub(super) const COLUMNS: [&str; 3] = ["Size", "Last Backup", "Hold"];
 
 /// Lists the volumes of the client's namespace. The list is empty if the servers are too old, or the token has no access to host volumes.
 pub(super) async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
-    match client.call(endpoint::VolumeOverviews, &[], &()).await {
+    list_with(client, &[]).await
+}
+
+/// The same for the CSI volumes that have a `backup` block or a backup.
+pub(super) async fn of_csi_volumes(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
+    let all = list_with(client, &[("csi", true.to_string())]).await?;
+    Ok(all.into_iter().filter(|found| found.volume.kind == VolumeKind::Csi.as_str()).collect())
+}
+
+async fn list_with(client: &ApiClient, query: &[(&str, String)]) -> Result<Vec<VolumeOverview>, ApiError> {
+    match client.call(endpoint::VolumeOverviews, query, &()).await {
         Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(Vec::new()),
         response => Ok(response?.value),
     }
@@ -153,6 +163,7 @@ pub(super) fn data(found: &VolumeOverview, verbose: bool) -> View {
         ("Last Backup", time_and_age(found.last_backup_time)),
         ("Backup", output::id(&found.last_backup_id, verbose)),
         ("Consistency", found.last_consistency),
+        ("Backup Warning", found.last_warning),
         ("Backup Error", found.last_error),
         ("Last Drill", last_drill(found.drill.as_ref())),
         ("Drill Error", found.drill.clone().unwrap_or_default().error),

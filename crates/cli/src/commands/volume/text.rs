@@ -9,6 +9,9 @@ pub(super) fn node_name(volume: &VolumeLocation) -> String {
 }
 
 pub(super) fn describe(volume: &VolumeLocation) -> String {
+    if volume.kind == VolumeKind::Csi.as_str() {
+        return format!("CSI volume {:?}", volume.name);
+    }
     let kind = if volume.kind == VolumeKind::Named.as_str() { "named" } else { "host" };
     format!("{kind} volume {:?} on node {}", volume.name, node_name(volume))
 }

@@ -2,6 +2,7 @@
 //!
 //! If `FLOE_CSI_HOSTPATH` points to the kubernetes-csi/csi-driver-host-path binary, tests that inject no faults use that driver instead.
 
+mod backups;
 mod clones;
 mod plugin;
 mod slow;

@@ -1,5 +1,6 @@
 //! Dumps, drills, undoing a restore, shared volumes and `floe node replace`. Scripts inject the faults here; `slow` has real databases.
 
+mod findings;
 pub(crate) mod slow;
 mod uploads;
 

@@ -1,23 +1,65 @@
 //! The commands of a `backup` block with a preset. Jobs do not store them, so a new script must load the dumps of all earlier ones.
+//!
+//! A script runs as `sh -c SCRIPT KIND ACTION PATH OPTION...`, and reports findings in lines that start with `floe-warning: `.
 
 use floe_model::{TaskGroup, app::mount_targets, backup_policy::BackupPolicy};
 
+/// What a load does about faults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rigor {
+    /// An error fails the load. What is wrong with its result is listed, because a restore that was possible must stay so.
+    #[default]
+    Normal,
+    /// What is wrong with the result fails the load too. After a drill or an upgrade, the original is still there.
+    Strict,
+    /// Errors are listed too.
+    IgnoreErrors,
+}
+
+impl Rigor {
+    /// The script's option.
+    pub(super) fn option(self) -> Option<&'static str> {
+        match self {
+            Self::Normal => None,
+            Self::Strict => Some("strict"),
+            Self::IgnoreErrors => Some("ignore-errors"),
+        }
+    }
+}
+
 /// Runs the function `action` of a preset's script, for the volume at `path` in the task.
-pub(super) fn command(kind: &str, action: &str, path: &str) -> Option<Vec<String>> {
+pub(super) fn command(kind: &str, action: &str, path: &str, options: &[&str]) -> Option<Vec<String>> {
     let script = match kind {
         "postgres" => include_str!("postgres.sh"),
         "mariadb" | "mysql" => include_str!("mysql.sh"),
         "sqlite" => include_str!("sqlite.sh"),
         _ => return None,
     };
-    Some(["sh", "-c", script, kind, action, path].map(str::to_owned).into())
+    Some(["sh", "-c", script, kind, action, path].iter().chain(options).map(|word| (*word).to_owned()).collect())
+}
+
+/// An action of the block's preset on the volume that it dumps; `None` without a preset.
+fn of_block(policy: &BackupPolicy, group: &TaskGroup, action: &str, options: &[&str]) -> Option<Vec<String>> {
+    let target = mount_targets(group, group.task(&policy.task)?, &policy.dumped(group, "")?).into_iter().next()?;
+    command(policy.dump_kind()?, action, &target.path, options)
 }
 
 /// The command that makes a group's dumps.
 pub fn dump(policy: &BackupPolicy, group: &TaskGroup) -> Vec<String> {
-    let of_preset = || {
-        let target = mount_targets(group, group.task(&policy.task)?, &policy.dumped(group, "")?).into_iter().next()?;
-        command(policy.dump_kind()?, "dump", &target.path)
-    };
-    of_preset().unwrap_or_else(|| policy.dump.clone())
+    of_block(policy, group, "dump", &[]).unwrap_or_else(|| policy.dump.clone())
+}
+
+/// The same for a task of another image, in the network of the database's.
+pub fn remote_dump(policy: &BackupPolicy, group: &TaskGroup) -> Option<Vec<String>> {
+    of_block(policy, group, "dump", &["remote"])
+}
+
+/// The command that dumps what is not damaged, after a dump has failed.
+pub fn salvage(policy: &BackupPolicy, group: &TaskGroup) -> Option<Vec<String>> {
+    of_block(policy, group, "salvage", &[])
+}
+
+/// The command that fails if a dump would, for a cause that is quick to find.
+pub fn probe(policy: &BackupPolicy, group: &TaskGroup) -> Option<Vec<String>> {
+    of_block(policy, group, "probe", &[])
 }

@@ -44,3 +44,70 @@ fn mistakes_are_named() {
         assert!(matches!(&found[..], [only] if only.starts_with("group \"front\" -> backup: ") && only.contains(part)), "{found:?}");
     }
 }
+
+fn csi(source: &str) -> Value {
+    json!({"Type": "csi", "Source": source, "AccessMode": "single-node-writer", "AttachmentMode": "file-system"})
+}
+
+#[test]
+fn a_block_covers_a_csi_volume_that_it_names_or_that_is_alone() {
+    let host = json!({"Type": "host", "Source": "logs"});
+    let read_only = json!({"Type": "host", "Source": "logs", "ReadOnly": true});
+    for (volumes, block, expected) in [
+        (json!({"db": csi("pg")}), json!({}), "pg"),
+        (json!({"db": csi("pg"), "logs": read_only}), json!({}), "pg"),
+        (json!({"db": csi("pg"), "logs": host}), json!({}), "logs"),
+        (json!({"db": csi("pg"), "logs": host}), json!({"Volumes": ["db"]}), "pg"),
+        (json!({"db": csi("pg"), "logs": host}), json!({"Volumes": ["db", "logs"]}), "logs pg"),
+    ] {
+        let job = job_with(&[("/TaskGroups/0/Volumes", volumes), ("/TaskGroups/0/Backup", block)]);
+        assert_eq!(problems(&job), Vec::<String>::new());
+        let group = &job.task_groups[0];
+        let covered: Vec<_> = group.backup.as_ref().unwrap().covered(group, "").into_iter().map(|volume| volume.name).collect();
+        assert_eq!((covered.join(" "), job.backs_up_csi_volumes()), (expected.to_owned(), expected.contains("pg")));
+    }
+    let mut device = csi("pg");
+    device["AttachmentMode"] = json!("block-device");
+    for (volumes, block, part) in [
+        (json!({"db": device}), json!({}), "a block device has no files"),
+        (json!({"db": csi("logs"), "logs": host}), json!({"Volumes": ["db", "logs"]}), "has the name of another volume"),
+    ] {
+        let found = problems(&job_with(&[("/TaskGroups/0/Volumes", volumes), ("/TaskGroups/0/Backup", block)]));
+        assert!(found.iter().any(|problem| problem.contains(part)), "{found:?}");
+    }
+}
+
+fn database(preset: &str, volumes: &[&str], env: Value, args: &[&str]) -> Job {
+    let config = json!({"image": "db", "volume_driver": "local", "volumes": volumes, "args": args});
+    let task = |key: &str| format!("/TaskGroups/0/Tasks/0/{key}");
+    job_with(&[
+        (&task("Driver"), json!("docker")),
+        (&task("Config"), config),
+        (&task("Env"), env),
+        ("/TaskGroups/0/Backup", json!({"Database": preset})),
+    ])
+}
+
+#[test]
+fn a_preset_dumps_the_volume_that_has_the_data_directory() {
+    let old_and_new = ["db:/var/lib/postgresql/data", "image:/var/lib/postgresql"];
+    for (job, expected) in [
+        (database("postgres", &old_and_new, json!({"PGDATA": "/var/lib/postgresql/data"}), &[]), "db"),
+        (database("postgres", &["db:/pg", "image:/var/lib/postgresql/data"], json!({"PGDATA": "/pg/main/"}), &[]), "db"),
+        (database("postgres", &["db:/var/lib/postgresql/data", "logs:/logs"], json!({}), &[]), "db"),
+        (database("postgres", &["db:/var/lib/postgresql", "logs:/var/lib/postgresql-logs"], json!({}), &[]), "db"),
+        (database("mysql", &["a:/var/log/mysql", "db:/var/lib/mysql"], json!({}), &[]), "db"),
+        (database("mariadb", &["db:/data", "image:/var/lib/mysql"], json!({}), &["--datadir=/data/mysql"]), "db"),
+        // A job that names no volume because it has only one is stored as before.
+        (database("postgres", &["db:/var/lib/postgresql/data"], json!({}), &[]), ""),
+    ] {
+        assert_eq!(problems(&job), Vec::<String>::new());
+        assert_eq!(job.task_groups[0].backup.as_ref().unwrap().dump_volume, expected);
+    }
+    let found = problems(&database("postgres", &old_and_new, json!({}), &[])).concat();
+    for part in ["\"db\" at \"/var/lib/postgresql/data\"", "\"image\" at \"/var/lib/postgresql\"", "floe deploy -upgrade db"] {
+        assert!(found.contains(part), "{found}");
+    }
+    let found = problems(&database("postgres", &["a:/a", "b:/b"], json!({}), &[])).concat();
+    assert!(found.ends_with("name it in dump_volume. The task has \"a\" at \"/a\" and \"b\" at \"/b\""), "{found}");
+}

@@ -10,6 +10,7 @@
 //! The program and its descendants run in a child cgroup of the task's. So the task's limits apply to them, they die with the task, and the
 //! helper can kill them without affecting the task. The helper itself never enters the task.
 
+mod network;
 pub(super) mod privileges;
 mod program;
 mod reaper;
@@ -241,7 +242,7 @@ fn enter_and_fork(plan: &Plan<'_>) -> Result<Pid, SystemError> {
     // Processes in the task must not be able to inspect this copy of the agent binary.
     nix::sys::prctl::set_dumpable(false).context(|| "protect the session's reaper from other processes")?;
     // From here on, paths are resolved as the task sees them.
-    let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET;
+    let mut namespaces = CloneFlags::CLONE_NEWNS | network::join_other()?;
     if is_container {
         namespaces |= CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS;
     }

@@ -173,6 +173,26 @@ impl Uploads {
         self.on_disk(move |this| this.files.append(&namespace, &blob, offset, &chunk)).await
     }
 
+    /// Opens a blob that belongs to no upload, and removes it from the directory.
+    pub(crate) async fn take(self: &Arc<Self>, namespace: &Namespace, digest: &str) -> Result<std::fs::File, StoreError> {
+        let (name, path) = (files::file_name(namespace, digest)?, self.files.path(namespace, digest)?);
+        let state = self.consensus.view();
+        self.on_disk(move |this| {
+            let pending = this.pending.lock();
+            let mut uploads = state.uploads().chain(pending.iter().map(|pending| &pending.upload));
+            if uploads.any(|upload| maintenance::file_names(upload).any(|other| other == name)) {
+                return Err(StoreError::Invalid("the blob belongs to an image or a closure".to_owned()));
+            }
+            let file = std::fs::File::open(&path).map_err(|error| match error.kind() {
+                io::ErrorKind::NotFound => StoreError::Invalid("this server does not have the blob: send it again".to_owned()),
+                _ => error.into(),
+            })?;
+            std::fs::remove_file(path)?;
+            Ok(file)
+        })
+        .await
+    }
+
     /// Starts or joins a check of a stored blob, which discards it if it is damaged.
     fn check(self: &Arc<Self>, request: &ReadBlob) -> Result<BlobCheck, StoreError> {
         let (this, ReadBlob { namespace, digest, .. }) = (self.clone(), request.clone());

@@ -43,10 +43,6 @@ pub(crate) fn not_listed((volume, record): (&VolumeRef, &BackupRecord)) -> Strin
     format!("the last backup of {volume}, {}, is missing from the servers' repository", short(&record.snapshot_id))
 }
 
-fn has_name_of(labels: &VolumeLabels, volume: &VolumeRef) -> bool {
-    (labels.namespace.as_str(), labels.is_named, &labels.name) == (volume.namespace.as_str(), volume.is_named(), &volume.name)
-}
-
 /// The runs of a periodic or parameterized job share one history.
 fn parent_of(job: &str) -> &str {
     job.rsplit_once("/periodic-").or_else(|| job.rsplit_once("/dispatch-")).map_or(job, |(parent, _)| parent)
@@ -78,7 +74,9 @@ impl<'a> Catalog<'a> {
         let exists =
             |v: &VolumeRef| self.state.node(&v.node_id).is_some_and(|node| v.is_named() || node.host_volumes.contains_key(&v.name));
         self.records()
-            .filter(|(volume, record)| self.find(record).is_none() && (exists(volume) || claimed.contains(&volume.key())))
+            .filter(|(volume, record)| {
+                self.find(record).is_none() && (volume.is_csi() || exists(volume) || claimed.contains(&volume.key()))
+            })
             .collect()
     }
 
@@ -139,7 +137,7 @@ impl<'a> Catalog<'a> {
     /// Says so if `chosen` is of other data, although the volume's data has a backup.
     fn other_data(&self, volume: &VolumeRef, chosen: &VolumeBackup) -> Option<String> {
         let data = self.state.data_id(&volume.key()).filter(|data| !data.is_empty())?;
-        let is_of_data = |b: &&VolumeBackup| b.state == BackupState::Complete && b.labels.data_id == data && has_name_of(&b.labels, volume);
+        let is_of_data = |b: &&VolumeBackup| b.state == BackupState::Complete && b.labels.data_id == data && b.labels.has_name_of(volume);
         let latest = self.backups.iter().rfind(is_of_data).filter(|_| !["", data].contains(&chosen.labels.data_id.as_str()))?;
         Some(format!("backup {} is of other data than that of {volume}, whose latest backup is {}", short(&chosen.id), short(&latest.id)))
     }
@@ -150,7 +148,7 @@ impl<'a> Catalog<'a> {
         let mut grouped = BTreeMap::<_, Vec<&VolumeBackup>>::new();
         for backup in &self.backups {
             let l = &backup.labels;
-            let key = (self.is_own(l), &l.namespace, l.is_named, &l.name, &l.node_name, parent_of(&l.job), &l.data_id);
+            let key = (self.is_own(l), &l.namespace, l.sort_and_name(), &l.node_name, parent_of(&l.job), &l.data_id);
             grouped.entry(key).or_default().push(backup);
         }
         let (blocks, mut histories, mut ids) = (self.state.backup_blocks(), Vec::new(), Vec::new());
@@ -164,12 +162,15 @@ impl<'a> Catalog<'a> {
             }
             let has_data = |volume: &VolumeRef| data.is_empty() || self.state.data_id(&volume.key()).is_none_or(|id| id == data);
             // On any node, because the history from before a move follows the volume.
-            let named = || blocks.iter().filter(|(volume, _)| is_own && has_name_of(labels, volume) && has_data(volume));
+            let named = || blocks.iter().filter(|(volume, _)| is_own && labels.has_name_of(volume) && has_data(volume));
             let nodes: BTreeSet<_> = named().filter(|(_, b)| parent_of(b.job.id.as_str()) == job).map(|(v, _)| &v.node_id).collect();
             histories.push(History {
                 policies: named().filter(|(volume, _)| nodes.contains(&volume.node_id)).map(|(_, block)| &block.policy).collect(),
                 backups: in_state(BackupState::Complete).map(|b| Saved { id: &b.id, time: b.time, set: b.labels.set.as_ref() }).collect(),
-                failed: in_state(BackupState::Incomplete).map(|backup| (backup.id.as_str(), backup.time)).collect(),
+                failed: in_state(BackupState::Incomplete)
+                    .chain(in_state(BackupState::OnRequest))
+                    .map(|backup| (backup.id.as_str(), backup.time))
+                    .collect(),
             });
         }
         // By prefix and in any state, because a client can mark any snapshot as incomplete.

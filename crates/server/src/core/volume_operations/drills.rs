@@ -1,9 +1,12 @@
 //! Plans the operations of a drill.
 
 use super::{sets::Sets, steps::capable_node};
-use floe_control::volumes::scratch_job::{self, Purpose};
+use floe_control::volumes::{
+    presets::Rigor,
+    scratch_job::{self, Purpose},
+};
 use floe_model::volume_operation::{DataOperation, OperationKind, VolumeRef};
-use floe_restic::VolumeBackup;
+use floe_restic::{IMPORTED_DUMP, VolumeBackup};
 use floe_state::{State, known_volumes::VolumePolicy};
 
 /// A drill that has no backup yet.
@@ -25,14 +28,16 @@ pub(crate) fn plan(
     }
     let rest = Sets::new(backups).rest(chosen).ok_or("the backup's set is incomplete")?;
     let others = state.saved_with(volume);
-    let is_of = |backup: &VolumeBackup, other: &VolumeRef| backup.labels.name == other.name && backup.labels.is_named == other.is_named();
+    let is_of = |backup: &VolumeBackup, other: &VolumeRef| backup.labels.has_name_of(other);
     let mut members = vec![(volume, chosen)];
     members.extend(others.iter().filter_map(|other| Some((other, *rest.iter().find(|backup| is_of(backup, other))?))));
     let dumped = block.job.group(&block.group).and_then(|group| block.policy.dumped(group, &block.alloc_name));
     members.sort_by_key(|(volume, backup)| (backup.labels.dump.is_empty(), !dumped.as_ref().is_some_and(|data| volume.is_named_by(data))));
     let dump = members.first().map_or("", |(_, backup)| &backup.labels.dump);
+    let is_imported = chosen.labels.consistency == IMPORTED_DUMP;
     let volumes = members.iter().map(|(volume, _)| (*volume, volume.name.as_str())).collect();
-    let mut scratch = Some(scratch_job::plan(&block.job, &Purpose { volumes, dump, is_drill: true, node })?);
+    let mut scratch =
+        Some(scratch_job::plan(&block.job, &Purpose { volumes, dump, is_drill: true, rigor: Rigor::Strict, is_imported, node })?);
     let operation = |(volume, backup): (_, &VolumeBackup)| DataOperation {
         snapshot_id: backup.id.clone(),
         scratch: scratch.take(),

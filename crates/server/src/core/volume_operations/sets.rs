@@ -4,7 +4,7 @@ use floe_restic::{BackupState, VolumeBackup};
 use std::collections::BTreeMap;
 
 /// The usable backups of each set, by volume.
-pub(crate) struct Sets<'a>(BTreeMap<&'a str, BTreeMap<(bool, &'a str), &'a VolumeBackup>>);
+pub(crate) struct Sets<'a>(BTreeMap<&'a str, BTreeMap<(bool, bool, &'a str), &'a VolumeBackup>>);
 
 impl<'a> Sets<'a> {
     /// `backups` are oldest first. A step that ran twice leaves two backups of a volume, and the later one counts.
@@ -12,7 +12,7 @@ impl<'a> Sets<'a> {
         let mut sets = BTreeMap::<_, BTreeMap<_, _>>::new();
         for backup in backups.iter().filter(|backup| backup.state == BackupState::Complete) {
             if let Some(set) = &backup.labels.set {
-                sets.entry(set.id.as_str()).or_default().insert((backup.labels.is_named, backup.labels.name.as_str()), backup);
+                sets.entry(set.id.as_str()).or_default().insert(backup.labels.sort_and_name(), backup);
             }
         }
         Self(sets)
@@ -34,7 +34,7 @@ impl<'a> Sets<'a> {
 
 /// Whether two backups of one namespace have the same volume name.
 pub(crate) fn is_same_volume(a: &VolumeBackup, b: &VolumeBackup) -> bool {
-    (a.labels.is_named, &a.labels.name) == (b.labels.is_named, &b.labels.name)
+    a.labels.sort_and_name() == b.labels.sort_and_name()
 }
 
 /// Leaves out the backups of incomplete sets, and those that were repeated.

@@ -7,6 +7,7 @@ use floe_api::rpc::{
 };
 use floe_model::{
     Node,
+    backup_policy::PROBES_ATTRIBUTE,
     volume_operation::{VolumeKind, VolumeRef},
 };
 use floe_state::State;
@@ -17,6 +18,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The volume's node, if it can run steps now, and restic if `needs_restic`.
 pub(crate) fn capable_node<'s>(state: &'s State, volume: &VolumeRef, needs_restic: bool) -> Result<&'s Node, String> {
+    if volume.is_csi() && volume.node_id.is_empty() {
+        return Err(format!("no node can mount {volume}: one needs a healthy node plugin, in the volume's topology"));
+    }
     let node = state.node(&volume.node_id).ok_or_else(|| format!("the node of {volume} is no longer in the cluster"))?;
     let name = &node.name;
     if node.status.is_unreachable() {
@@ -24,6 +28,9 @@ pub(crate) fn capable_node<'s>(state: &'s State, volume: &VolumeRef, needs_resti
     }
     if !node.attributes.contains_key(STEPS_ATTRIBUTE) {
         return Err(format!("node {name} runs a version of floe that cannot back up, restore or move volumes: upgrade it"));
+    }
+    if volume.is_csi() && !node.attributes.contains_key(PROBES_ATTRIBUTE) {
+        return Err(format!("node {name} runs a version of floe that cannot back up or restore CSI volumes: upgrade it"));
     }
     if needs_restic && !node.attributes.contains_key(RESTIC_ATTRIBUTE) {
         let reason = node.attributes.get(BACKUP_PROBLEM_ATTRIBUTE).map_or("it needs restic and a `backup` block", String::as_str);
@@ -44,6 +51,7 @@ pub(crate) async fn poll(
         VolumeKind::Static => StepVolumeKind::Static,
         VolumeKind::Dynamic => StepVolumeKind::Dynamic(volume.id.clone()),
         VolumeKind::Named => StepVolumeKind::Named,
+        VolumeKind::Csi => StepVolumeKind::Csi,
     };
     let volume = StepVolume { namespace: volume.namespace.clone(), name: volume.name.clone(), kind };
     let request = AskVolume::Step(Box::new(StepRequest { operation: operation.to_owned(), volume, step }));

@@ -24,6 +24,7 @@ pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumeAcceptRequest>(ctx).await?;
     let known = select::volume(&state, &namespace, &request.volume, false)?;
     let volume = &known.volume;
+    super::csi::refuse(volume, "has no mark to accept: restore it, or deregister it and register it again")?;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     select::check_mount(ctx, volume, false)?;
     let all = state.accepted_together(volume).map_err(select::refused)?;

@@ -4,11 +4,16 @@ use super::{
     list_repository, repository_failure,
     restore::{choose_backup, origin},
     select,
-    start::{begin, submit},
+    start::{authorize, begin, submit},
     visible_backups,
 };
 use crate::{
-    core::volume_operations::{drills, repository::configured, sets::whole, steps::capable_node},
+    core::volume_operations::{
+        backup_of, drills, dump_kind,
+        repository::configured,
+        sets::{is_same_volume, whole},
+        steps::capable_node,
+    },
     http::{
         Ctx,
         jobs::submitted_job,
@@ -17,18 +22,21 @@ use crate::{
 };
 use axum::{body::Body, http::header::CONTENT_TYPE, response::IntoResponse};
 use floe_admission::Operation;
-use floe_api::types::{VolumeRestorePart, VolumeRestoreRequest, VolumeSelector};
-use floe_control::volumes::scratch_job::{self, Purpose, writer};
+use floe_api::types::{VolumeRestorePart, VolumeRestoreRequest, VolumeSelector, VolumeUpgradeDumpRequest};
+use floe_control::volumes::{
+    presets::Rigor,
+    scratch_job::{self, Purpose, writer},
+};
 use floe_model::{
     Job, JobId, JobKey, Namespace,
     acl::Capability,
-    backup_policy::Consistency,
+    backup_policy::{CSI_BACKUPS_SINCE, Consistency, Database, PROBES_ATTRIBUTE},
     ids::short,
     release::JobRelease,
     scratch::Scratch,
     volume_operation::{DataOperation, VolumeRef},
 };
-use floe_restic::VolumeBackup;
+use floe_restic::{BackupState, IMPORTED_DUMP, PARTIAL_DUMP, VolumeBackup};
 use floe_state::State;
 use futures::{StreamExt, stream};
 use std::io;
@@ -82,17 +90,51 @@ pub(in crate::http) async fn dump(ctx: &Ctx) -> Result<Reply, Failure> {
     Ok(Reply::Raw(([(CONTENT_TYPE, "application/octet-stream")], body).into_response()))
 }
 
+/// Starts a backup whose dump is made by the given job's image. PostgreSQL's newer tools know what a newer server needs.
+pub(in crate::http) async fn dump_for_upgrade(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (request, namespace, state) = begin::<VolumeUpgradeDumpRequest>(ctx).await?;
+    if ctx.is_retry(&state) {
+        return submit(ctx, vec![DataOperation::default()], &[]).await;
+    }
+    if state.cluster_version() < CSI_BACKUPS_SINCE {
+        return Err(crate::http::upgrade::not_final("a dump by another image"));
+    }
+    let job = admit(ctx, &state, &namespace, request.job.clone(), &request.app)?;
+    let known = select::volume(&state, &namespace, &request.volume, false)?;
+    let backup = backup_of(&known.volume, known.policy.as_ref().filter(|block| block.job.namespace == namespace));
+    let dump = dump_kind(&state, &backup).filter(|kind| kind.parse::<Database>().is_ok_and(|preset| preset != Database::Sqlite));
+    let dump = dump.ok_or_else(|| Failure::bad(format!("no preset dumps a running server into {}", known.volume)))?;
+    authorize(ctx, &namespace, &backup)?;
+    configured(ctx.server()?).map_err(Failure::bad)?;
+    let node = capable_node(&state, &known.volume, true).map_err(Failure::bad)?;
+    if !node.attributes.contains_key(PROBES_ATTRIBUTE) {
+        return Err(Failure::bad(format!("node {} runs a version of floe that cannot dump with another image: upgrade it", node.name)));
+    }
+    let group = job.group(&backup.task_group).ok_or_else(|| Failure::bad(format!("Job: it has no group {:?}", backup.task_group)))?;
+    let scratch = Some(scratch_job::plan_tools(&job, group, node).map_err(Failure::bad)?);
+    submit(ctx, vec![DataOperation { dump, scratch, is_for_upgrade: true, ..backup }], &[]).await
+}
+
+fn rigor(ctx: &Ctx) -> Result<Rigor, Failure> {
+    match (ctx.query.flag("ignore_errors").map_err(Failure::bad)?, ctx.query.flag("strict").map_err(Failure::bad)?) {
+        (true, true) => Err(Failure::bad("query parameters ignore_errors and strict exclude each other")),
+        (true, false) => Ok(Rigor::IgnoreErrors),
+        (false, true) => Ok(Rigor::Strict),
+        (false, false) => Ok(Rigor::Normal),
+    }
+}
+
 /// The job of a request, as a release would register it.
-fn admit(ctx: &Ctx, state: &State, namespace: &Namespace, request: &VolumeRestoreRequest) -> Result<Job, Failure> {
+fn admit(ctx: &Ctx, state: &State, namespace: &Namespace, job: Option<Job>, app: &str) -> Result<Job, Failure> {
     ctx.check_capability(namespace, Capability::RegisterJob)?;
-    let ctx = &Ctx { app: Some(request.app.clone()).filter(|app| !app.is_empty()), ..ctx.clone() };
-    let (mut job, _) = submitted_job(ctx, request.job.clone(), namespace, None)?;
+    let ctx = &Ctx { app: Some(app.to_owned()).filter(|app| !app.is_empty()), ..ctx.clone() };
+    let (mut job, _) = submitted_job(ctx, job, namespace, None)?;
     if job.namespace != *namespace {
-        return Err(Failure::bad(format!("Job: the restore is in namespace {namespace:?}")));
+        return Err(Failure::bad(format!("Job: the request is for namespace {namespace:?}")));
     }
     // The deploy shows the warnings.
     ctx.admit(Operation::Register, Some(&mut job), &[], state)?;
-    Ok(Job { release: Some(JobRelease { app: request.app.clone(), ..JobRelease::default() }), ..job })
+    Ok(Job { release: Some(JobRelease { app: app.to_owned(), ..JobRelease::default() }), ..job })
 }
 
 /// The scratch task that loads `backup` into `target`; `None` for a backup of files.
@@ -108,7 +150,7 @@ pub(super) fn loader(
         return Ok(None);
     }
     let namespace = &target.namespace;
-    let given = request.job.as_ref().map(|_| admit(ctx, state, namespace, request)).transpose()?;
+    let given = request.job.as_ref().map(|_| admit(ctx, state, namespace, request.job.clone(), &request.app)).transpose()?;
     let mut jobs: Vec<&Job> =
         state.jobs().filter(|job| job.namespace == *namespace && job.parent_id.is_empty()).map(|job| &**job).collect();
     jobs.sort_by_key(|job| (job.stop, job.id != *labels.job));
@@ -131,8 +173,20 @@ pub(super) fn loader(
         Failure::bad(format!("backup {} is a dump, and namespace {namespace:?} has no job that could load it: {advice}", short(&backup.id)))
     })?;
     let node = capable_node(state, target, true).map_err(Failure::bad)?;
-    let purpose = Purpose { volumes: vec![(volume, &target.name)], dump: &labels.dump, is_drill: false, node };
+    let is_imported = labels.consistency == IMPORTED_DUMP;
+    let purpose =
+        Purpose { volumes: vec![(volume, &target.name)], dump: &labels.dump, is_drill: false, rigor: rigor(ctx)?, is_imported, node };
     scratch_job::plan(&job, &purpose).map(Some).map_err(Failure::bad)
+}
+
+/// Warns of a restore of a partial dump, and of one that passes over a later partial dump, which may have rows that the user wants.
+pub(super) fn partial_warning(backup: &VolumeBackup, all: &[VolumeBackup]) -> Option<String> {
+    let is_partial = |other: &VolumeBackup| other.state == BackupState::OnRequest && other.labels.consistency == PARTIAL_DUMP;
+    if is_partial(backup) {
+        return Some(format!("backup {} is a partial dump, and lacks the objects that were damaged", short(&backup.id)));
+    }
+    let later = all.iter().rfind(|other| is_same_volume(other, backup) && other.time > backup.time).filter(|other| is_partial(other))?;
+    Some(format!("there is a later dump without the damaged objects: to restore that, add -backup {}", short(&later.id)))
 }
 
 /// Warns of a database's files that were read without a stop.

@@ -1,7 +1,10 @@
 //! Endpoints for volume backups, restores and moves. Starting one only writes its row; the leader does the work.
 
 pub(super) mod accept;
+mod csi;
 pub(super) mod databases;
+pub(super) mod import;
+pub(super) mod probe;
 pub(super) mod restore;
 mod select;
 pub(super) mod start;
@@ -32,7 +35,8 @@ use std::sync::Arc;
 
 const OPERATION: &str = "volume operation";
 /// The tables that the overview is derived from.
-const OVERVIEW_TABLES: [Table; 9] = [
+const OVERVIEW_TABLES: [Table; 10] = [
+    Table::CsiVolumes,
     Table::VolumeMarks,
     Table::VolumeStatuses,
     Table::VolumeHolds,
@@ -99,7 +103,15 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_selected = |known: &&KnownVolume| {
         selects(ctx, "name", &known.volume.name) && selects(ctx, "node_id", known.volume.node_id.as_str()) && !has_passed(known)
     };
-    run_blocking(|| Reply::read(&state.known_volumes().iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta))
+    // Only on request, because programs take each row for data that its node would lose.
+    let has_csi = ctx.query.flag("csi").map_err(Failure::bad)?;
+    run_blocking(|| {
+        let csi = if has_csi { state.csi_data_volumes() } else { Vec::new() };
+        let csi = csi.into_iter().filter(|known| known.policy.is_some() || known.status.is_some() || known.hold.is_some());
+        let all: Vec<_> =
+            state.known_volumes().into_iter().chain(csi.map(|known| KnownVolume { volume: known.volume.lasting(), ..known })).collect();
+        Reply::read(&all.iter().filter(is_selected).filter_map(row).collect::<Vec<_>>(), meta)
+    })
 }
 
 /// The marked volumes that are not empty. A directory keeps its mark when its files are deleted.
@@ -158,14 +170,21 @@ async fn list_repository(ctx: &Ctx) -> Result<Listing, Failure> {
 /// The backups that can be restored, in the namespaces that the request selects and the caller may see. Oldest first.
 fn visible_backups(ctx: &Ctx, listing: &Listing) -> Vec<VolumeBackup> {
     let mut backups = volume_backups(&listing.snapshots);
-    backups.retain(|backup| backup.state == BackupState::Complete && ctx.selects_namespace(&Namespace::new(&backup.labels.namespace)));
+    backups.retain(|backup| is_restorable(backup) && ctx.selects_namespace(&Namespace::new(&backup.labels.namespace)));
     backups
+}
+
+fn is_restorable(backup: &VolumeBackup) -> bool {
+    matches!(backup.state, BackupState::Complete | BackupState::OnRequest)
 }
 
 pub(super) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
     let all = crate::core::volume_operations::sets::whole(&visible_backups(ctx, &list_repository(ctx).await?));
+    // Only on request, because programs take the last row for the backup to restore.
+    let lists_all = ctx.query.flag("all").map_err(Failure::bad)?;
     let rows = all
         .iter()
+        .filter(|backup| lists_all || backup.state == BackupState::Complete)
         .map(views::backup)
         .filter(|b| selects(ctx, "name", &b.name) && select::is_kind(ctx.query.get("kind").unwrap_or_default(), &b.kind));
     Reply::plain(&rows.collect::<Vec<_>>())

@@ -1,7 +1,7 @@
 //! Starts restores: chooses the backup and the target, and decides what the target replaces.
 
 use super::{
-    databases, list_repository, select,
+    csi, databases, is_restorable, list_repository, select,
     start::{begin, is_in_use, job_of, join, rehearse, submit},
     undo, views,
 };
@@ -35,7 +35,7 @@ use floe_model::{
     ids::short,
     volume_operation::{DataOperation, HoldReason, OperationKind, VOLUME_SETS_SINCE, VolumeRef},
 };
-use floe_restic::VolumeBackup;
+use floe_restic::{BackupState, VolumeBackup};
 use floe_scheduler::volumes::{check_restart, check_target};
 use floe_state::{State, known_volumes::KnownVolume, volume_operations::MAX_RUNNING_OPERATIONS};
 use std::{collections::BTreeSet, sync::Arc};
@@ -60,7 +60,7 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let source = source_namespace(ctx, &request, &namespace)?;
     let (server, listing) = (ctx.server()?, list_repository(ctx).await?);
     let (state, mut backups) = (linearizable(server).await?, floe_restic::volume_backups(&listing.snapshots));
-    backups.retain(|backup| backup.state == floe_restic::BackupState::Complete && source == *backup.labels.namespace);
+    backups.retain(|backup| is_restorable(backup) && source == *backup.labels.namespace);
     let catalog = Catalog::new(server, &earlier, &listing);
     let name = &request.volume.name;
     if backups.iter().all(|backup| backup.labels.name != *name)
@@ -121,7 +121,7 @@ async fn launch(
 ) -> Result<Reply, Failure> {
     let mut found = warnings(state, &operations);
     let chosen = backups.iter().filter(|backup| operations.iter().any(|operation| operation.snapshot_id == backup.id));
-    found.extend(chosen.filter_map(|backup| databases::torn_warning(state, backup)));
+    found.extend(chosen.flat_map(|backup| [databases::torn_warning(state, backup), databases::partial_warning(backup, backups)]).flatten());
     let Some(first) = operations.first_mut() else { return Err(Failure::bad("name a volume or a snapshot")) };
     first.warning = found.join("; ");
     let first = first.clone();
@@ -394,6 +394,7 @@ fn copies(state: &State, like: &VolumeRef) -> Vec<KnownVolume> {
     let is_copy = |known: &KnownVolume| {
         let is_moved = known.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved);
         (&known.volume.name, known.volume.is_named()) == (&like.name, like.is_named())
+            && !like.is_csi()
             && known.owners.contains(&like.namespace)
             && !is_moved
             && !(known.is_stale() && known.users.is_empty())
@@ -421,7 +422,8 @@ pub(super) fn choose_backup(
     let name = by_id.map_or(&selector.name, |volume| &volume.name);
     let node = by_id.map_or(selector.node.as_str(), |volume| volume.node_id.as_str());
     backups.retain(|b| (name.is_empty() || b.labels.name == *name) && select::is_kind(&selector.kind, views::kind_of(&b.labels).as_str()));
-    backups.retain(|b| if id.is_empty() { b.time <= now.plus(CLOCK_TOLERANCE) } else { b.id.starts_with(id) });
+    let may_be_latest = |backup: &VolumeBackup| backup.state == BackupState::Complete && backup.time <= now.plus(CLOCK_TOLERANCE);
+    backups.retain(|b| if id.is_empty() { may_be_latest(b) } else { b.id.starts_with(id) });
     let has_several_copies = backups.last().is_some_and(|newest| copies(state, &origin(newest)).len() > 1);
     let is_from = |b: &VolumeBackup, node: &str| {
         select::is_node(node, &b.labels.node_name, &b.labels.node_id)
@@ -432,7 +434,7 @@ pub(super) fn choose_backup(
     if id.is_empty() && !node.is_empty() && !follows_move {
         backups.retain(|backup| is_from(backup, node));
     }
-    let sources: BTreeSet<_> = backups.iter().map(|b| (b.labels.is_named, b.labels.node_name.clone())).collect();
+    let sources: BTreeSet<_> = backups.iter().map(|b| ((b.labels.is_named, b.labels.is_csi), b.labels.node_name.clone())).collect();
     let has_several_sorts = sources.first().map(|source| source.0) != sources.last().map(|source| source.0);
     let wanted = if id.is_empty() { format!("backup of volume {name:?}") } else { format!("backup {id:?} of volume {name:?}") };
     match backups.pop() {
@@ -440,7 +442,7 @@ pub(super) fn choose_backup(
         Some(_) if !id.is_empty() && !backups.is_empty() => {
             Err(Failure::bad(format!("{id:?} matches several backups: give more of the ID")))
         }
-        Some(_) if has_several_sorts => Err(Failure::bad(format!("a host volume and a named volume are called {name:?}: give the type"))),
+        Some(_) if has_several_sorts => Err(Failure::bad(format!("volumes of several types are called {name:?}: give the type"))),
         Some(_) if sources.len() > 1 && !follows_move => {
             let nodes: Vec<&str> = sources.iter().map(|(_, node)| node.as_str()).collect();
             Err(Failure::bad(format!("volume {name:?} has backups from nodes {}: give the node, or a backup's ID", nodes.join(", "))))
@@ -451,6 +453,9 @@ pub(super) fn choose_backup(
 
 /// The current volume that the backup belongs to.
 fn current_volume(state: &State, request: &VolumeRestoreRequest, origin: &VolumeRef) -> Result<Option<KnownVolume>, Failure> {
+    if origin.is_csi() {
+        return Ok(csi::find(state, &origin.namespace, &origin.name));
+    }
     let mut copies = copies(state, origin);
     let (selector, count) = (&request.volume, copies.len());
     let rank = |known: &KnownVolume| {
@@ -496,8 +501,16 @@ fn plan(
     request: &VolumeRestoreRequest,
     backup: &VolumeBackup,
 ) -> Result<(DataOperation, VolumeRef), Failure> {
-    let origin = VolumeRef { namespace: namespace.clone(), ..origin(backup) };
-    let current = current_volume(state, request, &origin)?;
+    let mut origin = VolumeRef { namespace: namespace.clone(), ..origin(backup) };
+    let mut current = current_volume(state, request, &origin)?;
+    if origin.is_csi() {
+        if let Some(planned) = csi::plan_restore(state, namespace, request, backup)? {
+            return Ok(planned);
+        }
+        // A copy goes to the node that has the volume, unless the request names another.
+        let node_id = current.take().map(|known| known.volume.node_id).unwrap_or_default();
+        origin = VolumeRef { node_id, ..origin };
+    }
     let source = current.as_ref().map_or(&origin, |known| &known.volume);
     let name = if request.target_name.is_empty() { &source.name } else { &request.target_name };
     if source.is_named() && !is_valid_name(name) {

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use floe_api::{rpc::VolumeStep, types::VolumeSelector};
 use floe_model::{
     Namespace, Node, NodeId,
+    acl::Capability,
     host_volume::HostVolumeState,
     volume_operation::{HoldReason, VolumeKind, VolumeRef},
 };
@@ -40,7 +41,9 @@ pub(super) fn namespace(ctx: &Ctx) -> Result<Namespace, Failure> {
 
 /// Whether a volume of the kind `actual` matches the kind that a request gives, which may be empty or `host`.
 pub(super) fn is_kind(wanted: &str, actual: &str) -> bool {
-    wanted.is_empty() || wanted == actual || (wanted == "host" && actual != VolumeKind::Named.as_str())
+    wanted.is_empty()
+        || wanted == actual
+        || (wanted == "host" && [VolumeKind::Static.as_str(), VolumeKind::Dynamic.as_str()].contains(&actual))
 }
 
 /// Whether `text` is a node's name, or a prefix of its ID.
@@ -66,6 +69,9 @@ pub(super) fn volume(state: &State, namespace: &Namespace, selector: &VolumeSele
     let name = selector.name.as_str();
     if name.is_empty() {
         return Err(Failure::bad("Volume.Name is missing: name a volume"));
+    }
+    if selector.kind == VolumeKind::Csi.as_str() {
+        return super::csi::volume(state, namespace, selector);
     }
     let node: Option<NodeId> = match (selector.node.as_str(), node(state, &selector.node)) {
         ("", _) => None,
@@ -120,6 +126,9 @@ pub(super) fn unlisted(state: &State, namespace: &Namespace, selector: &VolumeSe
 pub(super) fn check_mount(ctx: &Ctx, volume: &VolumeRef, read_only: bool) -> Result<(), Failure> {
     // Policies name the volumes of `per_alloc` without their index.
     let source = volume.name.strip_suffix(']').and_then(|name| name.rsplit_once('[')).map_or(volume.name.as_str(), |(source, _)| source);
+    if volume.is_csi() {
+        return ctx.check_capability(&volume.namespace, Capability::CsiMountVolume);
+    }
     if volume.is_named() || ctx.principal.has_permission(|permissions| permissions.allows_mount(source, read_only)) {
         return Ok(());
     }
@@ -172,6 +181,10 @@ pub(super) fn is_incomplete(state: &State, volume: &VolumeRef) -> bool {
 pub(super) async fn is_empty(ctx: &Ctx, state: &State, volume: &VolumeRef) -> Result<bool, Failure> {
     if is_new(volume) {
         return Ok(true);
+    }
+    // Only an operation can mount it.
+    if volume.is_csi() {
+        return Ok(false);
     }
     let node = capable_node(state, volume, false).map_err(Failure::bad)?;
     let measured = run_once(&*ctx.agent, node, volume, VolumeStep::Measure, MEASURE_TIMEOUT).await;

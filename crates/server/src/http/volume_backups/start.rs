@@ -133,11 +133,11 @@ pub(in crate::http) fn authorized_set(
     Ok(operations)
 }
 
-fn authorize(ctx: &Ctx, namespace: &Namespace, backup: &DataOperation) -> Result<(), Failure> {
+pub(super) fn authorize(ctx: &Ctx, namespace: &Namespace, backup: &DataOperation) -> Result<(), Failure> {
     if backup.consistency == Consistency::Stop || backup.policy.as_ref().is_some_and(BackupPolicy::has_commands) {
         ctx.check_capability(namespace, Capability::AllocLifecycle)?;
     }
-    if backup.volume.kind == VolumeKind::Static {
+    if matches!(backup.volume.kind, VolumeKind::Static | VolumeKind::Csi) {
         select::check_mount(ctx, &backup.volume, false)?;
     }
     Ok(())
@@ -146,7 +146,9 @@ fn authorize(ctx: &Ctx, namespace: &Namespace, backup: &DataOperation) -> Result
 /// A job that uses the volume in its namespace, preferably one that writes it.
 pub(super) fn job_of(known: &KnownVolume) -> floe_model::JobId {
     let users = known.users.iter().filter(|user| user.job.namespace == known.volume.namespace);
-    users.max_by_key(|user| user.writes).map(|user| user.job.id.clone()).unwrap_or_default()
+    // A stopped job has no claim on a CSI volume.
+    let of_block = || known.policy.as_ref().filter(|_| known.volume.is_csi()).map(|block| block.job.id.clone());
+    users.max_by_key(|user| user.writes).map(|user| user.job.id.clone()).or_else(of_block).unwrap_or_default()
 }
 
 pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -155,6 +157,7 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
     let known = select::volume(&state, &namespace, &request.volume, false)?;
+    super::csi::refuse(&known.volume, "follows its job to any node, and needs no move")?;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     select::check_mount(ctx, &known.volume, false)?;
     let node = select::node(&state, &request.target_node)?;
@@ -258,6 +261,7 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
         found => found?,
     };
     let volume = known.volume.clone();
+    super::csi::refuse(&volume, "is deleted at its provider: run floe volume delete -type csi")?;
     if let Some(operation) = &known.operation {
         let operation = format!("{} {}", operation.kind, floe_model::ids::short(&operation.id));
         return Err(select::refused(DataRefusal::Busy { volume: volume.to_string(), operation }));

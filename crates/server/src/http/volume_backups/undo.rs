@@ -13,7 +13,7 @@ use floe_state::State;
 
 /// What the node is to keep.
 pub(super) fn replaced_by(state: &State, restore: &DataOperation) -> Option<ReplacedData> {
-    (restore.is_in_place() && state.knows_dumps(&restore.volume)).then(|| {
+    (restore.is_in_place() && !restore.volume.is_csi() && state.knows_dumps(&restore.volume)).then(|| {
         let mut replaced = ReplacedData::default();
         replaced.migrations = migrations::of_backup(state, &restore.volume);
         replaced

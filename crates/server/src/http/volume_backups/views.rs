@@ -35,6 +35,7 @@ pub(super) fn overview(known: &KnownVolume, namespace: &Namespace, now: Timestam
         last_backup_time: last.map(|backup| backup.end_time).unwrap_or_default(),
         last_backup_id: last.map(|backup| backup.snapshot_id.clone()).unwrap_or_default(),
         last_consistency: last.map(|backup| consistency(backup.consistency, backup.has_commands, &backup.dump)).unwrap_or_default(),
+        last_warning: last.map(|backup| backup.warning.clone()).unwrap_or_default(),
         last_error: status.error,
         drill: status.drill,
         is_unsaved_database: false,
@@ -131,6 +132,7 @@ fn describe(op: &DataOperation) -> &'static str {
 
 pub(super) fn kind_of(labels: &VolumeLabels) -> VolumeKind {
     match (labels.is_named, labels.is_dynamic) {
+        _ if labels.is_csi => VolumeKind::Csi,
         (true, _) => VolumeKind::Named,
         (false, true) => VolumeKind::Dynamic,
         (false, false) => VolumeKind::Static,

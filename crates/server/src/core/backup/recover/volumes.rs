@@ -17,6 +17,8 @@ pub(super) fn lost(state: &State, backups: &[VolumeBackup]) -> Vec<LostVolume> {
     let deleted = state.volume_claims().filter(|claim| claim.released && state.job(&claim.job_key()).is_some());
     let given_up: BTreeSet<VolumeKey> = deleted.map(|claim| state.claimed_volume(claim).key()).collect();
     let backed_up = state.volume_statuses().filter(|status| status.last_backup.is_some() || status.took_over);
+    // A CSI volume outlives the machines, and is newer than its backups.
+    let backed_up = backed_up.filter(|status| !status.volume.is_csi());
     let unclaimed = backed_up.map(|status| status.volume.clone()).filter(|volume| !given_up.contains(&volume.key()));
     let is_stale = |volume: &VolumeRef| state.volume_hold(&volume.key()).is_some_and(|hold| hold.reason == HoldReason::Moved);
     let (gone, present): (Vec<_>, Vec<_>) =
@@ -58,14 +60,13 @@ fn describe(state: &State, volume: VolumeRef, backups: &[VolumeBackup]) -> LostV
 }
 
 fn has_name_of(backup: &VolumeBackup, volume: &VolumeRef) -> bool {
-    let labels = &backup.labels;
-    labels.namespace == volume.namespace.as_str() && labels.is_named == volume.is_named() && labels.name == volume.name
+    backup.labels.has_name_of(volume)
 }
 
 /// A warning for each volume whose newest backup is not among those to restore, because the state does not say where it belongs.
 pub(super) fn passed_over(state: &State, lost: &[LostVolume], backups: &[VolumeBackup]) -> Vec<String> {
     // The backups are in the order of time, so the newest of each volume remains.
-    let complete = backups.iter().filter(|backup| backup.state == BackupState::Complete);
+    let complete = backups.iter().filter(|backup| backup.state == BackupState::Complete && !backup.labels.is_csi);
     let newest: BTreeMap<_, _> = complete.map(|b| ((&b.labels.namespace, b.labels.is_named, &b.labels.name), b)).collect();
     let is_covered = |backup: &VolumeBackup| {
         let is_planned = lost.iter().any(|lost| lost.snapshot_id == backup.id);
