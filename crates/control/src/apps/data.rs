@@ -1,6 +1,10 @@
 //! Finds the written data that a release would leave behind, while an empty or older volume takes its place.
 
-use super::{Consent, Intent, Objection, Permit, current, is_strict};
+use super::{
+    Consent, Intent, Objection, Permit, current,
+    failed_use::{Departure, is_undoing_failure},
+    is_strict,
+};
 use floe_model::{
     AllocClientStatus, Job, JobId, JobKey, Namespace,
     app::{Mount, mounts},
@@ -16,6 +20,18 @@ pub(super) struct Loss {
     /// The job of the volume that takes its place.
     pub(super) successor: Option<JobId>,
     pub(super) objection: Objection,
+    departure: Departure,
+    /// Whether the objection gives way, as [`is_undoing_failure`] decides.
+    pub(super) is_undoing_failure: bool,
+}
+
+impl Loss {
+    /// What the user is told in place of the objection.
+    pub(super) fn warning(&self) -> Option<String> {
+        let Mount { volume, job, .. } = &self.mount;
+        let text = format!("job {job:?} goes on without volume {volume:?}, which no successful release has used; it stays on its node");
+        (self.departure != Departure::Moved).then_some(text)
+    }
 }
 
 /// Whether the job has run on the volume, which has not been deleted since.
@@ -106,7 +122,7 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
     };
     let written: Vec<_> = app.data.iter().map(|used| used.mount.clone()).filter(|mount| is_written(state, &app.namespace, mount)).collect();
     let has_data = |mount: &Mount| written.iter().any(|own| own.has_volume_of(mount));
-    let mut losses = Vec::new();
+    let (mut losses, unchanged) = (Vec::new(), app.clone());
     for used in app.data.iter_mut().filter(|used| !used.is_left) {
         let old = &used.mount;
         let fate = comparison.fate(old);
@@ -128,7 +144,13 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
             permit: Permit::Leave(old.volume.clone()),
             is_silent: matches!(fate, Fate::Replaced(new) if new.job != old.job) && !intent.dropped.contains(&old.job),
         };
-        losses.push(Loss { mount: old.clone(), successor: successor.map(|new| new.job.clone()), objection });
+        let departure = match fate {
+            Fate::Moved(_) => Departure::Moved,
+            Fate::Unmounted => Departure::Unmounted,
+            _ => Departure::Replaced,
+        };
+        let is_undoing_failure = is_undoing_failure(state, &unchanged, old, departure, &comparison.after);
+        losses.push(Loss { mount: old.clone(), successor: successor.map(|new| new.job.clone()), objection, departure, is_undoing_failure });
     }
     losses
 }

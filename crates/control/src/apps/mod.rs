@@ -3,6 +3,7 @@
 //! An unnamed app in a cluster from before cluster version 16 is refused only where the result would be wrong without a warning.
 
 mod data;
+mod failed_use;
 pub mod health;
 pub mod migrations;
 mod ownership;
@@ -77,7 +78,7 @@ impl<'a> Intent<'a> {
 pub struct Review {
     /// The app's row from then on.
     pub app: App,
-    /// What only a named app or a new cluster would be refused.
+    /// What only a named app or a new cluster would be refused, and the volumes of failed releases that stay behind.
     pub warnings: Vec<String>,
 }
 
@@ -154,9 +155,15 @@ pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) 
     objections.extend(ownership::conflicts(state, &app, intent));
     objections.extend(data::of_predecessors(state, &app, intent, consent));
     objections.extend(data::written_twice(state, &app, intent));
-    objections.extend(data::left_behind(state, &mut app, intent).into_iter().map(|loss| loss.objection));
-
     let mut warnings = BTreeSet::new();
+    for loss in data::left_behind(state, &mut app, intent) {
+        if loss.is_undoing_failure {
+            warnings.extend(loss.warning().filter(|_| !consent.leave.contains(&loss.mount.volume)));
+        } else {
+            objections.push(loss.objection);
+        }
+    }
+
     let mut refusals = BTreeSet::new();
     let mut ways = BTreeSet::new();
     for Objection { text, permit, is_silent } in objections {

@@ -126,6 +126,32 @@ fn a_failed_release_ends_with_what_is_down() {
 }
 
 #[test]
+fn the_volume_of_a_failed_release_does_not_block_the_way_back() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let shop = Project { extra: r#"job.db.group.db.restart.delay = "1s";"#.to_owned(), ..Project::new("shop", true, false) };
+        cluster.sh(&shop, "floe deploy").ok();
+        let rows = cluster.database(&shop).insert("kept");
+        let fail = |project: &Project, mounts: &str| {
+            let edit = format!(r#"/job.db.group.db.task/ {{ s/exec sleep 86400/false/; s,"data:/data",{mounts}, }}"#);
+            cluster.sh(project, &format!("sed -i '{edit}' jobs.nix; floe deploy -leave data")).fails(2, &[]);
+        };
+        for (mounts, volume) in [(r#""data:/data" "extra:/extra""#, "extra"), (r#""newer:/data""#, "newer")] {
+            fail(&shop, mounts);
+            let back = cluster.sh(&shop, "floe rollback -yes 2>&1").ok();
+            assert_contains(&back, &[&format!("without volume {volume:?}, which no successful release has used")]);
+            assert_eq!(cluster.database(&shop).rows, rows);
+        }
+
+        let reverting = Project { extra: format!("{} job.db.update.auto_revert = true;", shop.extra), ..shop };
+        fail(&reverting, r#""data:/data" "third:/extra""#);
+        cluster.sh(&reverting, "floe releases status -monitor").ok();
+        assert_contains(&cluster.sh(&reverting, "floe deploy 2>&1").ok(), &["without volume \"third\""]);
+        assert_eq!(cluster.database(&reverting).rows, rows);
+    });
+}
+
+#[test]
 fn a_task_with_a_secret_keeps_running_while_its_new_image_is_missing() {
     world(|world| {
         let cluster = Cluster::start(world, false);

@@ -3,7 +3,12 @@
 use super::*;
 use crate::support::node;
 use floe_control::apps::{self, Consent, Intent, health::BREAKING_PROBLEMS};
-use floe_model::{data_volume::LOCAL_ATTRIBUTE, problem::Problem};
+use floe_model::{
+    TaskState,
+    alloc::{AllocDeploymentStatus, AllocUpdate, TaskPhase},
+    data_volume::LOCAL_ATTRIBUTE,
+    problem::Problem,
+};
 use floe_problems::Kind;
 use floe_state::{
     apps::{App, AppChange},
@@ -65,6 +70,101 @@ fn an_existing_cluster_is_refused_only_what_was_wrong_in_silence() {
             let allowed = review(Consent { source: None, take_over: vec!["shop".to_owned()], leave: vec!["old".to_owned()] });
             assert_eq!(allowed.unwrap().warnings, [""; 0]);
         }
+    }
+}
+
+/// The database with each `VOLUME:PATH` of the list.
+fn mounting(list: &str) -> Job {
+    let mut job = database("db", "old");
+    let group = &mut job.task_groups[0];
+    let request = group.volumes.remove("v").unwrap();
+    for (name, path) in list.split(' ').map(|mount| mount.split_once(':').unwrap_or((mount, ""))) {
+        group.volumes.entry(name.to_owned()).or_insert(request.clone()).source = name.to_owned();
+        if !path.is_empty() {
+            group.tasks[0].volume_mounts.push(serde_json::from_value(json!({"Volume": name, "Destination": path})).unwrap());
+        }
+    }
+    job
+}
+
+/// Reports that the allocation's task has run and crashed, and waits for its restart.
+fn crash(w: &mut World, alloc: &floe_model::Allocation) {
+    let task = TaskState { state: TaskPhase::Pending, started_at: w.now, restarts: 1, ..TaskState::default() };
+    let update = AllocUpdate {
+        id: alloc.id.clone(),
+        node_id: alloc.node_id.clone(),
+        client_status: Running,
+        task_states: [("task".to_owned(), task)].into(),
+        deployment_status: Some(AllocDeploymentStatus { healthy: Some(false), timestamp: w.now, ..AllocDeploymentStatus::default() }),
+        ..AllocUpdate::default()
+    };
+    w.run(Command::UpdateAllocs { updates: vec![update] });
+}
+
+#[test]
+fn a_volume_of_failed_releases_does_not_block_the_way_back() {
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    enum Ending {
+        DatabaseFails,
+        /// The release fails, and the database comes up afterwards.
+        DatabaseRecovers,
+        SiteFails,
+        Succeeds,
+    }
+    use Ending::*;
+    const REFUSED: Option<usize> = None;
+    // The releases after the first, which has the volume `old`; the mounts of the next one; and the number of its warnings.
+    for (history, next, expected) in [
+        (&[("old new:/extra", DatabaseFails)][..], "old", Some(1)),
+        (&[("old new:/extra", SiteFails)], "old", Some(1)),
+        (&[("old new:/extra", DatabaseFails), ("old", Succeeds)], "old", Some(1)),
+        (&[("old new:/extra", DatabaseFails), ("old", Succeeds), ("old new:/extra", DatabaseFails)], "old", Some(1)),
+        (&[("old:/moved", DatabaseFails)], "old", Some(0)),
+        (&[("new", DatabaseFails)], "old", Some(1)),
+        (&[("new", SiteFails)], "old", REFUSED),
+        (&[("new", DatabaseRecovers)], "old", REFUSED),
+        (&[("new", Succeeds)], "old", REFUSED),
+        (&[("old new:/extra", Succeeds), ("old new:/extra", DatabaseFails)], "old", REFUSED),
+        (&[("old new:/extra", Succeeds), ("old", Succeeds), ("old new:/other", DatabaseFails)], "old", REFUSED),
+        (&[("new", DatabaseFails)], "old:/elsewhere", REFUSED),
+    ] {
+        let mut w = with_data(16);
+        for (number, (list, ending)) in history.iter().enumerate() {
+            let version = format!("v{number}");
+            start(&mut w, &request([&app(&version)[..3], &[with_new_env(&mounting(list), &version)]].concat())).unwrap();
+            for _ in 0..8 {
+                w.advance_clock(5);
+                if matches!(ending, DatabaseFails | DatabaseRecovers) {
+                    let is_new =
+                        |alloc: &floe_model::Allocation| alloc.job.as_ref().unwrap().task_groups[0].tasks[0].env.get("V") == Some(&version);
+                    w.live_allocs("db").iter().filter(|alloc| is_new(alloc)).for_each(|alloc| crash(&mut w, alloc));
+                }
+                report(&mut w, *ending != SiteFails);
+                migrate(&mut w, Complete);
+            }
+            if *ending != Succeeds {
+                w.advance_clock(3600);
+                settle(&mut w);
+            }
+            if *ending == DatabaseRecovers {
+                w.live_allocs("db").iter().for_each(|alloc| w.report_alloc(alloc, Running, Some(false)));
+            }
+            assert_eq!(latest(&w).status, if *ending == Succeeds { Status::Successful } else { Status::Failed }, "{history:?}");
+        }
+        let job = mounting(next);
+        let (row, intent) = (w.state.app_or_new(&"default".into(), "shop"), Intent { jobs: vec![&job], ..Intent::default() });
+        let review = |leave: &[&str]| {
+            apps::review(
+                &w.state,
+                &row,
+                &intent,
+                &Consent { leave: leave.iter().map(|name| (*name).to_owned()).collect(), ..Consent::default() },
+            )
+        };
+        let warnings = review(&[]).map(|review| review.warnings);
+        assert_eq!(warnings.as_ref().ok().map(Vec::len), expected, "{history:?}, then {next}: {warnings:?}");
+        assert!(warnings.iter().flatten().all(|text| text.contains("without volume \"new\"")), "{warnings:?}");
+        assert_eq!(review(&["old", "new"]).unwrap().warnings, [""; 0]);
     }
 }
 
