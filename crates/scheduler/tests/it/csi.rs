@@ -255,14 +255,14 @@ fn a_half_restored_csi_volume_is_kept_from_its_job_on_every_node() {
     w.process_due_evals();
     assert!(w.live_allocs("web").is_empty(), "{}", w.log);
     change(&mut w, advance(&id, OperationPhase::Done, HoldAction::AbandonTarget));
-    w.process_due_evals();
+    w.process_blocked_evals();
     assert!(w.live_allocs("web").is_empty(), "{}", w.log);
 
     let elsewhere = w.state.known_volume(&volume.key()).unwrap().volume;
     assert_eq!(elsewhere.node_id.as_str(), "n2");
     let Outcome::Id(id) = change(&mut w, restore(&elsewhere)) else { panic!("{}", w.log) };
     assert_eq!(change(&mut w, advance(&id, OperationPhase::Done, HoldAction::Commit)), Outcome::Done);
-    w.process_due_evals();
+    w.process_blocked_evals();
     assert_eq!(w.live_allocs("web").iter().map(|alloc| alloc.node_id.as_str()).collect::<Vec<_>>(), ["n2"]);
     assert_eq!(w.state.volume_status(&volume.key()).unwrap().volume.node_id.as_str(), "");
 }
