@@ -35,9 +35,9 @@ routes! {
         types::VolumeUpgradeDumpRequest => types::VolumeOperationDetails, [restricted, idempotent],
         volume_backups::databases::dump_for_upgrade().await;
 
-    /// Look in the running tasks of `job` for what would keep its backups from holding the data.
+    /// Look in the running tasks of the namespace, or of `job`, for what would keep their backups from holding the data.
     ProbeBackups: Put "/v1/volumes/probe", Namespace(Cap::SubmitJob), Server,
-        () => types::BackupProbe, [slow, query("job")], volume_backups::probe::job().await;
+        () => types::BackupProbe, [slow, query("job")], volume_backups::probe::backups().await;
 
     /// Start a move. Also needs `submit-job` and, for a host volume, `mount-readwrite`.
     MoveVolume: Put "/v1/volumes/move", Namespace(Cap::HostVolumeCreate), Server,

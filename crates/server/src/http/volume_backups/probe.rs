@@ -14,18 +14,16 @@ use floe_api::{
     types::BackupProbe,
 };
 use floe_control::volumes::presets;
-use floe_model::{JobId, JobKey, Nanos, backup_policy::PROBES_ATTRIBUTE, volume_operation::VolumeRef};
+use floe_model::{Nanos, backup_policy::PROBES_ATTRIBUTE, volume_operation::VolumeRef};
 use floe_state::{State, known_volumes::VolumePolicy};
 
 const COMMAND_TIMEOUT: Nanos = Nanos::from_secs(20);
 const STEP_TIMEOUT: Nanos = Nanos::from_secs(30);
 
-pub(in crate::http) async fn job(ctx: &Ctx) -> Result<Reply, Failure> {
-    let id = ctx.query.get("job").filter(|id| !id.is_empty()).ok_or_else(|| Failure::bad("query parameter job: name a job"))?;
-    let (key, state) = (JobKey::new(select::namespace(ctx)?, JobId::new(id)), ctx.current_state().await?);
-    state.job(&key).ok_or_else(|| Failure::not_found("job"))?;
+pub(in crate::http) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
+    let (namespace, state) = (select::namespace(ctx)?, ctx.current_state().await?);
     let mut blocks = state.backup_blocks();
-    blocks.retain(|(_, block)| block.job.key() == key);
+    blocks.retain(|(_, block)| block.job.namespace == namespace && super::selects(ctx, "job", block.job.id.as_str()));
     let mut probe = BackupProbe::default();
     probe.warnings.extend(
         futures::future::join_all(blocks.iter().map(|(volume, block)| warning(ctx, &state, volume, block))).await.into_iter().flatten(),

@@ -1,9 +1,12 @@
 //! Submits the declared jobs, and follows their releases and deployments to the end.
 
 use super::{Apply, POLL_INTERVAL, health::ServiceHealth, run::StepRunner};
-use crate::commands::{
-    cluster::remote::{ClusterView, Remote},
-    release::is_latest,
+use crate::{
+    commands::{
+        cluster::remote::{ClusterView, Remote},
+        release::is_latest,
+    },
+    output,
 };
 use anyhow::{Context, anyhow, bail, ensure};
 use floe_model::{
@@ -12,7 +15,10 @@ use floe_model::{
     deployment::DeploymentStatus,
     release::{Release, ReleaseStatus, StepStatus},
 };
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 /// How long the output of a release may lag behind its end.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -44,6 +50,16 @@ impl Apply<'_> {
         });
         deployments.retain(|deployment| self.is_declared(&view, &deployment.namespace, &deployment.job_id));
         Ok((releases, deployments))
+    }
+
+    /// Warns as `floe deploy` does of backups that would not hold a job's data.
+    fn probe_backups(&self) -> anyhow::Result<()> {
+        let view = self.api.view()?;
+        let declared = view.jobs.iter().filter(|job| self.is_declared(&view, &job.namespace, &job.id));
+        for namespace in declared.map(|job| &job.namespace).collect::<BTreeSet<_>>() {
+            self.api.probe_backups(namespace)?.iter().for_each(|warning| output::warning(&format!("namespace {namespace}: {warning}")));
+        }
+        Ok(())
     }
 
     /// Whether a job differs from its declaration, or an earlier run left a rollout that has not brought it up.
@@ -92,6 +108,9 @@ impl StepRunner<'_> {
                 deployment.job_id,
                 deployment.status_description
             );
+        }
+        if let Err(error) = apply.probe_backups() {
+            output::warning(&format!("the backups of the declared jobs were not probed: {error:#}"));
         }
         Ok(())
     }

@@ -7,12 +7,15 @@ use anyhow::{Context, anyhow, bail};
 use floe_api::{
     problems::{ReceiverResult, SilenceRequest, UpdateReport},
     regions::RegionStatus,
-    types::{AgentHealth, AgentSelf, AllocationListStub, HostVolumeStub, JobListStub, NodeListStub, OperatorHealthReply, VolumeOverview},
+    types::{
+        AgentHealth, AgentSelf, AllocationListStub, BackupProbe, HostVolumeStub, JobListStub, NodeListStub, OperatorHealthReply,
+        VolumeOverview,
+    },
     upgrade::UpgradeStatus,
 };
 use floe_inventory::{Host, RunningCluster};
 use floe_model::{
-    Allocation, Deployment, Node,
+    Allocation, Deployment, Namespace, Node,
     host_volume::VolumeClaim,
     problem::{Problem, Silence},
     release::Release,
@@ -247,6 +250,14 @@ impl<'a> RemoteApi<'a> {
         self.try_servers(|host| match get(host, ["/v1/operator/upgrade"])? {
             [response] if response.is_unsupported() => Ok(None),
             [response] => response.json().map(Some),
+        })
+    }
+
+    /// What would keep the backups of a namespace's jobs from holding their data; nothing if the servers are too old to tell.
+    pub(crate) fn probe_backups(&self, namespace: &Namespace) -> anyhow::Result<Vec<String>> {
+        self.try_servers(|host| match send(host, "PUT", &format!("/v1/volumes/probe?namespace={namespace}"), "")? {
+            response if response.is_unsupported() => Ok(Vec::new()),
+            response => response.json().map(|probe: BackupProbe| probe.warnings),
         })
     }
 
