@@ -104,10 +104,9 @@ pub(crate) fn initial_score(spec: &TaskSpec) -> Result<u16, SystemError> {
 /// The score of a task that can exceed its reservation.
 fn score(reserved_bytes: u64, node_bytes: u64, usage: Usage) -> u16 {
     let share = |bytes: u64| (bytes.saturating_mul(1000) / node_bytes.max(1)).min(1000);
-    let resting = GROWING_POINTS.saturating_sub(share(reserved_bytes));
     let score = match usage.bytes.saturating_sub(reserved_bytes) {
-        0 => resting,
-        excess => (BEYOND_POINTS + share(excess) / 10).saturating_sub(share(usage.largest_process_bytes)).max(resting),
+        0 => GROWING_POINTS.saturating_sub(share(reserved_bytes)),
+        excess => (BEYOND_POINTS + share(excess) / 10).saturating_sub(share(usage.largest_process_bytes)),
     };
     u16::try_from(score - score % SCORE_STEP).unwrap_or(0)
 }
