@@ -262,6 +262,9 @@ impl State {
 
     /// Adds the volumes' policies and running operations.
     fn with_backups(&self, mut volumes: BTreeMap<VolumeKey, KnownVolume>) -> BTreeMap<VolumeKey, KnownVolume> {
+        if volumes.is_empty() {
+            return volumes;
+        }
         for (volume, policy) in self.volume_policies() {
             volumes.entry(volume.key()).and_modify(|known| known.policy = Some(policy));
         }

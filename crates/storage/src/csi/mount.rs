@@ -24,6 +24,8 @@ use tokio::time::Instant;
 
 /// How long one start of a task waits for a volume. Then the restart policy applies.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// How long a backup or restore waits for it. Its progress does not say why it waits, and its error does.
+const OPERATION_MOUNT_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 /// An attempt that takes longer than this emits a task event.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(5);
 
@@ -73,7 +75,8 @@ impl MountRequest<'_> {
     /// Retries until the volume is mounted, emitting an event for each new cause of delay. Returns the mount path.
     async fn mount(&self, emit: EventSink<'_>) -> Result<PathBuf, String> {
         let report = |reason: &str| emit(format!("Waiting for CSI volume {:?}: {reason}", self.usage.key.1));
-        let (deadline, mut last_reported) = (Instant::now() + MOUNT_TIMEOUT, String::new());
+        let timeout = if claiming_operation(self.alloc).is_some() { OPERATION_MOUNT_TIMEOUT } else { MOUNT_TIMEOUT };
+        let (deadline, mut last_reported) = (Instant::now() + timeout, String::new());
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
         loop {
             let mut attempt = std::pin::pin!(self.attempt());

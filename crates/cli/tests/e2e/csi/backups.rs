@@ -30,7 +30,11 @@ struct Cluster<'w> {
 
 impl<'w> Cluster<'w> {
     fn start(world: &'w crate::world::World) -> Self {
-        let (provider, repository) = (Provider::new(world), Repository::new(world));
+        Self::of(Provider::new(world))
+    }
+
+    fn of(provider: Provider<'w>) -> Self {
+        let (world, repository) = (provider.world, Repository::new(provider.world));
         let logs = world.dir().join("logs");
         let n1 = provider.agent("n1").backs_up_to(&repository).start();
         provider.start(&n1);
@@ -131,6 +135,9 @@ fn a_dump_brings_back_a_job_that_cannot_start_and_a_volume_that_was_lost() {
 
         cluster.n1.api().stop(&job);
         wait_released(&cluster.n1);
+        // An instance of the real driver knows only the volumes from before its start, and those that it has created.
+        cluster.floe("node drain -enable -force -yes n2").ok();
+        cluster.provider.wait_healthy(&cluster.n1, 1);
         cluster.floe("volume delete data").ok();
         cluster.floe("volume restore -yes data").fails(1, &["create or register it first"]);
         cluster.provider.volume("create", SPECIFICATION).ok();
@@ -189,7 +196,7 @@ fn a_restore_keeps_its_mount_through_a_crash_of_the_agent() {
 #[test]
 fn a_backup_gives_way_to_a_job_that_moves() {
     world(|world| {
-        let (cluster, job) = (Cluster::start(world), database(json!({ "Schedule": "manual" })));
+        let (cluster, job) = (Cluster::of(Provider::with_faults(world)), database(json!({ "Schedule": "manual" })));
         let first = cluster.run(&job);
         cluster.write("saved");
         cluster.provider.fault("NodePublishVolume", "hang");
