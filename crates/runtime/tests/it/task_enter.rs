@@ -1,13 +1,14 @@
 //! Exec sessions inside tasks: privileges, streams and termination. Needs root and cgroups.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::symlink;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 
 use crate::support::{Fixture, eventually, shim_exe};
 use floe_runtime::{
@@ -260,7 +261,12 @@ impl Watchful {
     fn session(&self, script: &str, terminal: bool) -> EnterSession {
         let script = format!("sleep 1000 & busybox setsid sleep 1000 & (sleep 1000; :) & read -r go; {script}");
         let session = enter(&self.process, &["sh", "-c", &script], terminal).unwrap();
-        eventually("the children run", || self.fixture.cgroup().processes().len() >= 6);
+        eventually("the children run", || {
+            let processes = self.fixture.cgroup().processes();
+            // Those of PID 1, of the shell, and of the child, which is listed before it has left the shell's.
+            let sessions: BTreeSet<_> = processes.iter().filter_map(|pid| getsid(Some(Pid::from_raw(*pid))).ok()).collect();
+            processes.len() >= 6 && sessions.len() == 3
+        });
         session
     }
 
