@@ -270,7 +270,21 @@ with subtest("a task that takes more memory than it asked for is killed, and its
     ends = [event for event in greedy["TaskStates"]["fill"]["Events"] if event["Type"] == "Terminated"]
     t.assertEqual([event["Details"]["oom_killed"] for event in ends], ["true"])
     t.assertIn("OOM Killed", ends[0]["DisplayMessage"])
+    t.assertNotIn("oom_cause", ends[0]["Details"])
     machine.succeed("floe job stop -purge greedy")
+
+with subtest("when the machine runs out of memory, workers beyond their reservation die, and not their larger neighbour"):
+    hold = "hold() { dd if=/dev/zero bs=$1M count=1 | { head -c 1 >/dev/null; echo holds; sleep 9000; }; }"
+    workers = "for n in $(seq 20); do hold 60 & sleep 0.3; done; wait"
+    for name, script, memory in (("db", "hold 200", "256"), ("workers", workers, "32\n        memory_max = -1")):
+        job = GREEDY.replace("greedy", name).replace("memory = 32", f"memory = {memory}")
+        write(f"/root/{name}.hcl", job.replace("exec tail --bytes 256M <(head --bytes 256M /dev/zero)", f"{hold}; {script}"))
+        machine.succeed(f"floe job run -detach /root/{name}.hcl 2>&1")
+        machine.wait_until_succeeds(f"floe logs {name} | grep holds", timeout=120)
+    machine.wait_until_succeeds("floe job allocs -json workers | grep 'the node ran out of memory; beyond their reservation: workers/fill'", timeout=180)
+    machine.succeed("floe job stop -purge workers")
+    t.assertNotIn("memory", json.dumps(allocation("db", "running")["TaskStates"]).lower())
+    machine.succeed("floe job stop -purge db")
 
 with subtest("a restart of the agent leaves the task its process"):
     machine.succeed("systemctl restart floe.service")
