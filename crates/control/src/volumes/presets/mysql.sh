@@ -10,6 +10,7 @@ export LC_ALL=C
 system="('mysql', 'sys', 'information_schema', 'performance_schema')"
 # The server and the image look after these accounts, and their privileges differ between versions.
 builtin="[\`'](root[\`']@[\`'](%|localhost)|(mysql\\.[a-z]+|mariadb\\.sys|healthcheck)[\`']@[\`'][^\`']*)[\`']"
+account="(\`([^\`]|\`\`)*\`@\`[^\`]*\`|'[^']*'@'[^']*')"
 # Removes the password from MariaDB's GRANT, so that an account of the first start keeps the task's.
 plugin="[a-z0-9_]+( USING '[^']*')?"
 no_password="/^GRANT /s/ IDENTIFIED (BY PASSWORD '[^']*'|VIA $plugin( OR $plugin)*)//"
@@ -24,7 +25,7 @@ lines() { printf '%s\n' "$@" | sed '/^$/d'; }
 
 dumper=$(command -v mariadb-dump || command -v mysqldump) || fail "the task has no mariadb-dump or mysqldump on its PATH"
 client=$(command -v mariadb || command -v mysql) || fail "the task has no mariadb or mysql on its PATH"
-need sed sort uniq grep printenv cat
+need sed sort uniq grep printenv cat od tr
 
 setting() {
   file=$(printenv "MARIADB_$1_FILE" || printenv "MYSQL_$1_FILE") && cat "$file" && return
@@ -114,7 +115,7 @@ orphans() {
     FROM $definers AND matters AND $orphaned"
 }
 
-# The accounts that cannot log in. A locked one is not meant to.
+# The accounts that cannot log in. A login without TLS says nothing about an account that requires it.
 locked_out() {
   ! is_root || ask "SELECT CONCAT('account ', user, '@', host, ' cannot log in, since the server has no plugin ', plugin) FROM mysql.user
     WHERE plugin <> '' AND CAST(plugin AS BINARY) NOT IN (SELECT plugin_name FROM information_schema.plugins WHERE plugin_status = 'ACTIVE')" || return
@@ -131,7 +132,9 @@ hex() { printf %s "$1" | od -An -v -tx1 | tr -d ' \n'; }
 facts() {
   views=$(names "table_type = 'VIEW'") && unreadable=$(failing 'SELECT 1 FROM & LIMIT 0' "$views") || return
   lines "$views" "$unreadable" | sort | uniq -u | sed 's/.*/view & can be read/'
-  ask "SELECT REPLACE(CONCAT($object, ' exists'), '\\n', ' ') FROM $definers AND kind <> 'view'
+  ask "SELECT REPLACE(CONCAT($object, ' exists'), '\\n', ' ') FROM $definers AND kind NOT IN ('view', 'event')
+    UNION ALL SELECT CONCAT('event ', $(quoted event_schema event_name), ' exists') FROM information_schema.events
+      WHERE execute_at IS NULL AND ends IS NULL
     UNION ALL SELECT REPLACE(CONCAT('table ', $table_name, ' exists'), '\\n', ' ') FROM information_schema.tables
       WHERE table_schema NOT IN $system AND table_type NOT IN ('VIEW', 'TEMPORARY')" || return
   is_root || return 0
@@ -153,11 +156,11 @@ warn() {
   if is_root; then
     lacking="SELECT CONCAT('the dump lacks plugin ', name) FROM mysql.plugin; SELECT CONCAT('the dump lacks loadable function ', name)
       FROM mysql.func; SELECT CONCAT('the dump lacks foreign server ', server_name) FROM mysql.servers;"
-    [ -n "$mariadb" ] || lacking="$lacking SELECT CONCAT('the dump lacks component ', component_urn) FROM mysql.component;
-      SELECT CONCAT('the dump lacks what SET PERSIST has set; put it into the job: ', GROUP_CONCAT(variable_name SEPARATOR ', '))
-        FROM performance_schema.persisted_variables HAVING count(*) > 0;
-      SELECT CONCAT('the dump lacks the second password of account ', user, '@', host) FROM mysql.user
-        WHERE JSON_CONTAINS_PATH(user_attributes, 'one', '\$.additional_password');"
+    [ -n "$mariadb" ] || lacking="$lacking /*!80000 SELECT CONCAT('the dump lacks component ', component_urn) FROM mysql.component */;
+      /*!80000 SELECT CONCAT('the dump lacks what SET PERSIST has set, so put it into the job: ', GROUP_CONCAT(variable_name))
+        FROM performance_schema.persisted_variables HAVING count(1) > 0 */;
+      /*!80014 SELECT CONCAT('the dump lacks the second password of account ', user, '@', host) FROM mysql.user
+        WHERE JSON_CONTAINS_PATH(user_attributes, 'one', '\$.additional_password') */;"
   else
     lacking="SELECT CONCAT('without a root password, the dump lacks account ', definer, ', so a load may make ', CURRENT_USER(),
         ' the definer of ', MIN($object), IF(count(*) > 1, CONCAT(' and ', count(*) - 1, ' more'), ''))
@@ -195,10 +198,10 @@ accounts() {
   else
     all=$(ask "SELECT CONCAT($(quoted user), '@', $(quoted host)) FROM mysql.user ORDER BY 1")
     all=$(lines "$all" | sed -E "/^$builtin\$/d")
-    users=$(ask "SET print_identified_with_as_hex = ON; $(lines "$all" | sed 's/.*/SHOW CREATE USER &;/')")
+    users=$(ask "/*!80017 SET print_identified_with_as_hex = ON */; $(lines "$all" | sed 's/.*/SHOW CREATE USER &;/')")
     grants=$(ask "DO 0; $(lines "$all" | sed 's/.*/SHOW GRANTS FOR &;/')")
     # An account of the first start gets all but its password, and a default role must have been granted.
-    parts='^CREATE USER (`([^`]|``)*`@`[^`]*`)( IDENTIFIED WITH [^ ]+( AS [^ ]+)?)( DEFAULT ROLE .*`)?( REQUIRE (NONE|SSL|X509|[SIC]).*)'
+    parts="^CREATE USER $account"'( IDENTIFIED WITH [^ ]+( AS [^ ]+)?)( DEFAULT ROLE .*`)?( REQUIRE (NONE|SSL|X509|[SIC]).*)'
     statements=$(lines "$users" | sed -E "s/$parts/CREATE USER \\1\\3/" && lines "$users" | sed -En "s/$parts/ALTER USER \\1\\6/p" &&
       lines "$grants" && lines "$users" | sed -En "/ DEFAULT ROLE /s/$parts/ALTER USER \\1\\5/p")
   fi
@@ -270,7 +273,7 @@ salvage() {
 }
 
 probe() {
-  need dd mktemp od rm sleep tr
+  need dd mktemp rm sleep
   if answer=$(sql --connect-timeout=2 --execute 'SELECT @@skip_networking' 2>&1 </dev/null); then
     [ "$answer" != 0 ] || require_volume
     return
@@ -319,27 +322,32 @@ s/'(2038-01-19 03:14:07|2106-02-07 06:28:15)\\.999999'/'$row_end.999999'/g"
 errors_in() { sed -En "s/( near | entry | value: | value for column | AS 0x)'?.*//; /^ERROR /p" "$1"; }
 
 load_accounts() {
+  # An account whose plugin is missing gets an unknown password, so that its grants load and its objects run.
+  fallback="CREATE USER IF NOT EXISTS \\3 IDENTIFIED BY 'Aa-$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')';"
   # What the first start has granted may have been revoked since.
   sed -n 's/^-- floe-account: //p' "$work/comments" | cat "$work/accounts" - | sed -E "$no_password
     /^(CREATE (OR REPLACE )?USER (IF NOT EXISTS )?|GRANT [^\`']* ON .* TO )$builtin/d
-    s/^CREATE (OR REPLACE )?USER (IF NOT EXISTS )?(\`([^\`]|\`\`)*\`@\`[^\`]*\`)(.*)/CREATE USER IF NOT EXISTS \\3\\5 REVOKE ALL, GRANT OPTION FROM \\3;/
+    s/^CREATE (OR REPLACE )?USER (IF NOT EXISTS )?$account(.*)/CREATE USER IF NOT EXISTS \\3\\5 $fallback REVOKE ALL, GRANT OPTION FROM \\3;/
     " >"$work/accounts.sql"
   if ! is_root; then
     ! grep -q '^CREATE USER' "$work/accounts.sql" || fault "without a root password, the accounts of the dump cannot be loaded"
     return
   fi
+  first=$(ask "SELECT CONCAT(user, '@', host) FROM mysql.user")
   sql --force --init-command="$session" <"$work/accounts.sql" >/dev/null 2>"$work/errors" || [ -s "$work/errors" ]
   errors_in "$work/errors" >"$work/failed"
   while IFS= read -r error; do
     number=$(lines "$error" | sed -En 's/^ERROR [^:]* at line ([0-9]+): .*/\1/p')
     [ -n "$number" ] || fail "$error"
-    account=$(sed -En "${number}s/.*(USER|EXISTS|TO|FOR|FROM) ([\`'][^\`']*[\`'](@[\`'][^\`']*[\`'])?).*/\\2/p" "$work/accounts.sql")
+    name=$(sed -En "${number}s/.*(USER|TO|FOR|FROM) ($account|\`[^\`]*\`).*/\\2/p" "$work/accounts.sql")
     case $error in
       # The server keeps the grants on a table, column or routine that has been dropped.
-      'ERROR 1146 '* | 'ERROR 1054 '* | 'ERROR 1305 '*) note "account $account loses a grant: ${error#*: }" ;;
-      # These follow from an account that could not be created.
-      'ERROR 1269 '* | 'ERROR 1410 '*) wrong=yes ;;
-      *) fault "account $account is not loaded as it was: ${error#*: }" ;;
+      'ERROR 1146 '* | 'ERROR 1054 '* | 'ERROR 1305 '*) note "account $name loses a grant: ${error#*: }" ;;
+      'ERROR 1524 '*)
+        lines "$first" | grep -qxF -e "$(lines "$name" | tr -d "\`'")" ||
+          fault "account $name cannot log in until it has a new password: ${error#*: }"
+        ;;
+      *) fault "account $name is not loaded as it was: ${error#*: }" ;;
     esac
   done <"$work/failed"
 }
@@ -347,12 +355,12 @@ load_accounts() {
 # A file or an earlier dump may lack its definers. A locked account with the privileges of the database lets their objects run.
 add_definers() {
   host="SUBSTRING_INDEX(definer, '@', -1)"
-  account="CONCAT(QUOTE(LEFT(definer, CHAR_LENGTH(definer) - CHAR_LENGTH($host) - 1)), '@', QUOTE($host))"
+  name="CONCAT(QUOTE(LEFT(definer, CHAR_LENGTH(definer) - CHAR_LENGTH($host) - 1)), '@', QUOTE($host))"
   missing="$definers AND (matters OR kind = 'view') AND $orphaned AND $host <> ''"
   added=$(ask "SELECT DISTINCT CONCAT('the dump lacks account ', definer, ', a definer in ', $(quoted db),
     '; it now exists without a login, and with all privileges there') FROM $missing")
-  statements=$(ask "SELECT DISTINCT CONCAT('CREATE USER IF NOT EXISTS ', $account, ' ACCOUNT LOCK; GRANT ALL ON ',
-    $(quoted "REPLACE(REPLACE(db, '_', '\\\\_'), '%', '\\\\%')"), '.* TO ', $account, ';') FROM $missing")
+  statements=$(ask "SELECT DISTINCT CONCAT('CREATE USER IF NOT EXISTS ', $name, ' ACCOUNT LOCK; GRANT ALL ON ',
+    $(quoted "REPLACE(REPLACE(db, '_', '\\\\_'), '%', '\\\\%')"), '.* TO ', $name, ';') FROM $missing")
   ask "$session; $statements"
   # A file is not expected to have accounts.
   if has file; then note "$added"; else fault "$added"; fi
@@ -381,7 +389,7 @@ prepare_server() {
 }
 
 load() {
-  need dd mktemp od rm sleep tr
+  need dd mktemp rm sleep
   work=$(mktemp -d 2>/dev/null || mktemp -d /dev/shm/tmp.XXXXXXXXXX) database=$(setting DATABASE) status=0 closing='-- Dump completed'
   trap 'rm -rf "$work"' EXIT
   dd bs=1 count=8192 of="$work/head" 2>/dev/null

@@ -13,6 +13,7 @@ export PGOPTIONS='-c statement_timeout=0 -c lock_timeout=0 -c default_transactio
 own_database=${POSTGRES_DB:-$PGUSER}
 # A command for sed, which keeps the later ones away from the rows of a dump.
 skip_rows='/ FROM stdin;$/,/^\\\.$/b'
+identifier='\([a-z0-9_]*\|"[^"]*"\)'
 
 has() { case $options in *" $1 "*) ;; *) return 1 ;; esac }
 fail() { printf '%s\n' "$*" >&2 && exit 1; }
@@ -80,8 +81,8 @@ locked_out() { md5_roles 'but pg_hba.conf accepts only SCRAM, so it cannot log i
 
 # What the app relies on, as sentences that read the same in every version.
 facts() {
-  ask "SELECT format('role %s can log in%s', to_json(rolname), CASE WHEN rolpassword IS NOT NULL THEN ' with a password' END)
-      FROM pg_authid WHERE rolcanlogin AND NOT rolsuper
+  ask "SELECT format('role %s can log in', to_json(rolname)) FROM pg_authid WHERE rolcanlogin
+    UNION SELECT format('role %s has a password', to_json(rolname)) FROM pg_authid WHERE rolpassword IS NOT NULL AND NOT rolsuper
     UNION SELECT format('role %s is a member of %s', to_json(pg_get_userbyid(member)), to_json(pg_get_userbyid(roleid)))
       FROM pg_auth_members WHERE member >= 16384" &&
     each_database ask "WITH login AS (SELECT oid, rolname FROM pg_roles WHERE rolcanlogin AND NOT rolsuper),
@@ -275,6 +276,7 @@ edit_global() {
 }
 
 # Passes on the roles, up to the first database, and then the rest. The argument has more commands for sed.
+# Materialized views are filled last, when the app's event triggers exist and would fire.
 edit() {
   grant=
   while IFS= read -r line; do
@@ -294,8 +296,9 @@ edit() {
   version="' VERSION ' || quote_literal(($versions) ->> current_database())"
   sed -e "$1" -e "$skip_rows" -e "/^-- \\(floe\\|PostgreSQL database\\)/w $work/comments" -e "$unrestrict
     ${grant:+/^\\\\connect /s/\$/ \\\\\\\\ $grant/}
-    s/^SET default_tablespace = .*;\$/SET default_tablespace = '';/
-    s#^$extension \\(.*\\);\$#DO $block BEGIN EXECUTE concat($quote$extension \\1$quote, $version); END $block; SELECT \\1.timescaledb_pre_restore();#
+    s/^SET default_tablespace = $identifier;\$/SET default_tablespace = '';/
+    s#^$extension $identifier;\$#DO $block BEGIN EXECUTE concat($quote$extension \\1$quote, $version); END $block; SELECT \\1.timescaledb_pre_restore();#
+    s/^-- Name: .*; Type: MATERIALIZED VIEW DATA; Schema: /SET session_replication_role = replica; &/
     /^-- Name: .*; Type: FUNCTION; Schema: /{h;b;}
     /^-- \\(Data for \\)*Name: .*; Type: .*; Schema: /!b
     x
@@ -308,7 +311,7 @@ edit() {
 # usage: run_script CLOSING_LINE. Loads its input into PGDATABASE.
 run_script() {
   unrestrict='s/^\\\(un\)*restrict [[:alnum:]]*$//' stop=1 status=0 cut_off=''
-  edits='/^CREATE DATABASE .* WITH TEMPLATE = template0 /s/ TABLESPACE = [^=]*;$/;/'
+  edits="/^CREATE DATABASE .* WITH TEMPLATE = template0 /s/ TABLESPACE = $identifier;\$/;/"
   if has ignore-errors; then
     # If a database is missing, psql gives up. If a COPY cannot start, psql runs its rows as commands.
     sink="'CREATE TEMP TABLE IF NOT EXISTS floe_sink (line text)', 'COPY floe_sink FROM stdin (DELIMITER E''\\\\x01'') WHERE false'"
