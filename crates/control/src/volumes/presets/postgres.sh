@@ -277,6 +277,7 @@ edit_global() {
 
 # Passes on the roles, up to the first database, and then the rest. The argument has more commands for sed.
 # Materialized views are filled last, when the app's event triggers exist and would fire.
+# Debian's 15.20 keeps the internal option pg_attver on columns. A pg_dump that does not know it, such as 18.6, prints it.
 edit() {
   grant=
   while IFS= read -r line; do
@@ -298,6 +299,7 @@ edit() {
     ${grant:+/^\\\\connect /s/\$/ \\\\\\\\ $grant/}
     s/^SET default_tablespace = $identifier;\$/SET default_tablespace = '';/
     s#^$extension $identifier;\$#DO $block BEGIN EXECUTE concat($quote$extension \\1$quote, $version); END $block; SELECT \\1.timescaledb_pre_restore();#
+    /^ALTER .* ALTER COLUMN .* SET (.*);\$/{s/.* SET (pg_attver=[0-9]*);\$//;s/(pg_attver=[0-9]*, /(/;s/, pg_attver=[0-9]*//;}
     s/^-- Name: .*; Type: MATERIALIZED VIEW DATA; Schema: /SET session_replication_role = replica; &/
     /^-- Name: .*; Type: FUNCTION; Schema: /{h;b;}
     /^-- \\(Data for \\)*Name: .*; Type: .*; Schema: /!b
