@@ -240,6 +240,9 @@ broken_views() { views=$(names "table_type = 'VIEW'") && failing 'SHOW FIELDS FR
 
 # The argument has the tables and views that salvage leaves out.
 dump() {
+  # The dump that ends an upgrade comes right after the task's start.
+  tries=0
+  while ask 'DO 0' 2>&1 | grep -q '^ERROR 2002 ' && [ $((tries += 1)) -le 30 ]; do sleep 1; done
   has remote || require_volume
   warn
   useless=$(broken_views)

@@ -156,6 +156,9 @@ SQL
 }
 
 dump() {
+  # The dump that ends an upgrade comes right after the task's start.
+  tries=0
+  while command -v pg_isready >/dev/null && ! pg_isready --quiet && [ $((tries += 1)) -le 30 ]; do sleep 1; done
   begin_dump
   before=$(facts)
   pg_dumpall --no-password --no-tablespaces
