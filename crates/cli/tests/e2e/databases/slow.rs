@@ -1,5 +1,9 @@
 //! Real databases go through a backup under writes, a drill, a restore, a stage and the loss of their node.
 
+mod passwords;
+mod site;
+mod table;
+
 use super::lose;
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -30,7 +34,11 @@ const POSTGRES: Engine = Engine {
 };
 
 pub(crate) fn prepare_images() {
-    assert!(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/databases/images")).status().unwrap().success());
+    build_images(&["postgres15", "postgres17", "mariadb", "sqlite"]);
+}
+
+fn build_images(names: &[&str]) {
+    assert!(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/databases/images")).args(names).status().unwrap().success());
 }
 
 #[derive(Clone, Copy)]
