@@ -84,7 +84,7 @@ pub(super) struct ScratchUse {
     is_drill: bool,
     /// `None` for a backup of files.
     load: Option<LoadPhase>,
-    /// The user, group and mode of a host volume. A named volume gets those of its image.
+    /// The user, group and mode of the directory. Without them, it gets those of its image.
     owner: Option<[u32; 3]>,
 }
 
@@ -94,7 +94,13 @@ impl ScratchUse {
         let numbers: Vec<u32> = labels.owner.split('.').map_while(|number| number.parse().ok()).collect();
         // An imported dump records none.
         let present = || place.path.metadata().ok().map(|top| [top.uid(), top.gid(), top.mode() & 0o7777]);
-        let owner = numbers.try_into().ok().or_else(present).filter(|_| !place.is_named());
+        let recorded = numbers.try_into().ok();
+        let owner = if place.is_named() {
+            // A server takes over its directory at the first start. An app with SQLite may depend on a `chown` by someone else.
+            present().or(recorded).filter(|[user, ..]| labels.dump == "sqlite" && *user != 0)
+        } else {
+            recorded.or_else(present)
+        };
         (is_drill || load.is_some()).then(|| Self { namespace: place.volume.namespace.clone(), is_drill, load, owner })
     }
 }
