@@ -7,8 +7,8 @@ use super::{
 use crate::{command::Outcome, volume_backups::fixtures::assert_contains, world::world};
 use std::fs;
 
-/// The release whose scripts wrote dumps without facts.
-const RELEASE: &str = "0b91ab73";
+/// The scripts of release 0b91ab73, which write dumps without facts.
+const BASIC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../control/src/volumes/presets/basic");
 const INIT: &str = r#""local/init:/docker-entrypoint-initdb.d""#;
 
 impl Site<'_> {
@@ -127,7 +127,7 @@ fn mysql_8_to_9() {
 /// Inputs that differ between the servers.
 struct Mishaps {
     image: &'static str,
-    /// The schemas of which the dumps of [`RELEASE`] lack a part.
+    /// The schemas of which the dumps of [`BASIC`] lack a part.
     incomplete: &'static str,
     /// Writes one database to standard output, with an owner or definer that a new server lacks.
     export: &'static str,
@@ -150,8 +150,7 @@ fn way_on(mishaps: Mishaps) {
 
         // That release fails on a view of a dropped table, and dumps the host that PGHOST names.
         site.sql("app", if site.preset() == "postgres" { "" } else { "DROP VIEW leftovers.of_gone;" }).ok();
-        let script = format!("git -C {SCHEMAS} show {RELEASE}:crates/control/src/volumes/presets/{}.sh", site.script());
-        site.sh(&format!(r#"{script} >old.sh; floe exec -job db env -u PGHOST sh -c "$(cat old.sh)" - dump >old"#)).ok();
+        site.sh(&format!(r#"floe exec -job db env -u PGHOST sh -c "$(cat {BASIC}/{}.sh)" - dump >old"#, site.script())).ok();
         site.restore_file("-file old").ok();
         site.assert_works(mishaps.incomplete);
 
@@ -313,10 +312,10 @@ fn sqlite_with_the_apps_collation_a_foreign_file_and_a_damaged_database() {
         )
         .ok();
         site.write("db", "", r#"user = "999:999";"#, "");
-        site.sh("floe deploy; floe volume backup db").ok();
-        // The image gives a new volume to root.
+        // The image would give a new volume to root.
+        site.sh("floe deploy; floe volume backup db; floe volume drill db").fails(0, &["own.db", "collations"]);
         site.write("db", "", "", "");
-        site.sh("floe deploy; floe volume drill db").fails(0, &["own.db", "collations"]);
+        site.sh("floe deploy").ok();
 
         site.inside("dd if=/dev/zero of=/data/big.db bs=4096 seek=5 count=1 conv=notrunc").ok();
         site.sh("floe volume backup db").fails(1, &["big.db", "damaged"]);
@@ -326,4 +325,34 @@ fn sqlite_with_the_apps_collation_a_foreign_file_and_a_damaged_database() {
         site.restore_file("-file dump").ok();
         assert_eq!(site.inside("cd /data; cat files/foreign; sqlite3 big.db 'SELECT count(*) FROM t'").ok(), "kept\n9000\n");
     });
+}
+
+/// A Nix task has only the tools that its job lists, and that release did not need `sed` or `od`.
+#[test]
+fn a_task_with_only_the_tools_of_the_earlier_release_keeps_its_backups() {
+    build_images(&["postgres15", "mariadb", "sqlite"]);
+    for image in ["postgres15", "mariadb", "sqlite"] {
+        world(|world| {
+            let _node = start_node(world);
+            let site = Site::new(world, image);
+            // Without the permission to execute it, `od` is no command.
+            let task = r#"template = { data = "none"; destination = "local/od"; perms = "644"; };
+              env = { POSTGRES_PASSWORD = key "ROOT"; MYSQL_ROOT_PASSWORD = key "ROOT"; MYSQL_DATABASE = "app"; MYSQL_USER = "web";
+                INIT_SQL = "CREATE TABLE t (n int); INSERT INTO t VALUES (1)"; };"#;
+            site.write("db", r#""local/od:/usr/bin/od""#, task, "");
+            site.sh("floe var set nomad/apps/shop ROOT=root-first; floe deploy").ok();
+            if image != "sqlite" {
+                site.wait();
+            }
+            for line in ["floe volume backup db", "floe volume drill db", "floe volume restore -yes db"] {
+                site.sh(line).fails(0, &["PATH lacks: od"]);
+            }
+            let rows = match image {
+                "sqlite" => site.inside("sqlite3 /data/shop.db 'SELECT count(*) FROM t'").ok(),
+                "mariadb" => site.count("app", "t"),
+                _ => site.count("postgres", "t"),
+            };
+            assert_eq!(rows.trim(), "1");
+        });
+    }
 }
