@@ -1,4 +1,6 @@
-//! The state of an upgrade of the servers.
+//! The state of an upgrade, and the old behaviours that remain.
+
+use floe_model::behaviour::Behaviour;
 
 floe_model::wire! {
     /// The cluster version, and the versions that the servers support.
@@ -10,6 +12,37 @@ floe_model::wire! {
         "TargetVersion" target_version: u32,
         /// The names of the servers that do not support the target version.
         "OutdatedServers" outdated_servers: Vec<String>,
+        /// The names of the nodes whose client runs an earlier release than the server that responds.
+        "OutdatedClients" outdated_clients: Vec<String>,
+        /// The old behaviours that the cluster or its jobs have.
+        "OldBehaviours" old_behaviours: Vec<OldBehaviour>,
+    }
+
+    /// A behaviour of an earlier release that is still in force.
+    #[non_exhaustive]
+    pub struct OldBehaviour {
+        /// Its name in the upgrade notes.
+        "Name" name: String,
+        /// What keeps it: `format` until the upgrade is final, `cluster` for good, or `job`. The CLI adds those of `script`.
+        "Scope" scope: String,
+        /// The cluster version that changed it.
+        "Since" since: u32,
+        /// What happens, in one sentence.
+        "Description" description: String,
+        /// For the scope `job`, how many jobs have it, without stopped jobs and runs.
+        "Jobs" jobs: usize,
+    }
+}
+
+impl From<Behaviour> for OldBehaviour {
+    fn from(behaviour: Behaviour) -> Self {
+        Self {
+            name: behaviour.name().to_owned(),
+            scope: behaviour.scope().name().to_owned(),
+            since: behaviour.since(),
+            description: behaviour.old().to_owned(),
+            jobs: 0,
+        }
     }
 }
 

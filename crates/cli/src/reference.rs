@@ -5,6 +5,7 @@ mod advice;
 mod agent;
 mod cli;
 mod metrics;
+mod upgrades;
 
 use std::{
     fs,

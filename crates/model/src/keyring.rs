@@ -1,6 +1,7 @@
 //! The stored form of the keyring: wrapped root keys, and data encrypted with them. No type here holds a plaintext key, or a secret that
 //! could decrypt a key.
 
+use crate::behaviour::Behaviour;
 use serde::{Deserialize, Serialize};
 
 id! {
@@ -32,7 +33,7 @@ pub struct Wrapped {
 }
 
 /// The first cluster version in which a rotation can choose the [`SigningAlgorithm`].
-pub const SIGNING_ALGORITHMS_SINCE: u32 = 14;
+pub const SIGNING_ALGORITHMS_SINCE: u32 = Behaviour::SigningAlgorithms.since();
 
 string_enum! {
     /// The JOSE algorithm that signs workload identities.

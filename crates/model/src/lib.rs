@@ -38,6 +38,7 @@ pub mod alloc;
 pub mod app;
 pub mod artifact;
 pub mod backup_policy;
+pub mod behaviour;
 pub mod bind_mount;
 pub mod canonical;
 pub mod change;

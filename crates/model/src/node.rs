@@ -4,6 +4,7 @@ pub use crate::deprecated::node::*;
 
 use crate::{
     NodeId, StringMap,
+    behaviour::Behaviour,
     group::{Affinity, Constraint},
     network::{DEFAULT_MAX_DYNAMIC_PORT, DEFAULT_MIN_DYNAMIC_PORT, NetworkResource},
     resources::Amounts,
@@ -256,7 +257,7 @@ pub fn privileged_attribute(driver: &str) -> String {
 /// The attribute in which a client reports why it cannot store new allocations. Servers copy it to the node's `StatusDescription`.
 pub const STORAGE_PROBLEM: &str = "unique.storage.problem";
 /// The first cluster version in which a node with a [`STORAGE_PROBLEM`] gets no placements.
-pub const STORAGE_PROBLEMS_SINCE: u32 = 14;
+pub const STORAGE_PROBLEMS_SINCE: u32 = Behaviour::StorageProblems.since();
 
 /// Maximum number of events kept per node.
 pub const MAX_NODE_EVENTS: usize = 10;

@@ -2,6 +2,7 @@
 
 use crate::{
     EvalId, Job, JobId, JobKey, JobType, Namespace, Nanos, Timestamp,
+    behaviour::Behaviour,
     change::spec_changed,
     dependency::{Condition, Dependency},
     job::JobSubmission,
@@ -10,7 +11,7 @@ use crate::{
 };
 
 /// The cluster version that introduces releases.
-pub const RELEASES_SINCE: u32 = 15;
+pub const RELEASES_SINCE: u32 = Behaviour::Releases.since();
 /// Maximum length of an app's name, in bytes.
 pub const MAX_APP_BYTES: usize = 64;
 /// The default `max_run_duration` of a new migration.

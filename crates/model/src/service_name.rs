@@ -1,12 +1,12 @@
 //! Service names. An unnamed group service is called `JOB-GROUP`, or `JOB-GROUP-group` (the legacy name) up to cluster version 12. A lookup
 //! of either name also finds the other.
 
-use crate::Job;
+use crate::{Job, behaviour::Behaviour};
 
 const LEGACY_SUFFIX: &str = "-group";
-const NOMAD_NAMES_SINCE: u32 = 13;
+const NOMAD_NAMES_SINCE: u32 = Behaviour::ServiceNames.since();
 /// From this cluster version on, a service whose interpolated name is invalid is not registered.
-const CHECKED_NAMES_SINCE: u32 = 14;
+const CHECKED_NAMES_SINCE: u32 = Behaviour::CheckedServiceNames.since();
 
 /// Whether a name is valid after interpolation.
 ///

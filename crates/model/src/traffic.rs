@@ -1,11 +1,11 @@
 //! The requests that ingress nodes have served.
 
-use crate::{AllocId, Job, Namespace, Nanos, TaskGroup, Timestamp, group::UpdateStrategy, service::routes::services};
+use crate::{AllocId, Job, Namespace, Nanos, TaskGroup, Timestamp, behaviour::Behaviour, group::UpdateStrategy, service::routes::services};
 
 /// The first cluster version with ended problems, `update.max_error_rate`, `ingress.compress` and `ingress.maintenance`.
-pub const TRAFFIC_SINCE: u32 = 15;
+pub const TRAFFIC_SINCE: u32 = Behaviour::Traffic.since();
 /// The first cluster version with `update.max_success_drop`, the tolerances of sites, and a record of changed secrets.
-pub const ALARMS_SINCE: u32 = 16;
+pub const ALARMS_SINCE: u32 = Behaviour::Alarms.since();
 /// The upper bounds of the latency histogram. One more bucket holds the rest.
 pub const LATENCY_BOUNDS_MS: [u32; 13] = [2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000];
 /// A request has timed out if its client leaves after this long without a response.

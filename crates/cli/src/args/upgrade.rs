@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Show the cluster version, and whether an upgrade is waiting to be finalized
+    /// Show the cluster version, a pending upgrade, outdated clients and the old behaviours in force
     Status {
         /// Print JSON
         #[arg(long)]

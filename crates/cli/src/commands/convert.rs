@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow, bail};
 use floe_api::{ApiClient, Rows};
 use floe_compose::{Build, Conversion, Facts, Item, JobFile, Options, Variable};
 use floe_jobspec::{Format, NoFiles, ParseInput};
-use floe_model::{app::pinned_node, container::compose::COMPOSE_ATTRIBUTE};
+use floe_model::{app::pinned_node, behaviour::Behaviour, container::compose::COMPOSE_ATTRIBUTE};
 use std::{collections::BTreeMap, fs, path::PathBuf, process::ExitCode, time::Duration};
 
 /// How long to wait for the list of nodes. Conversion also works without a cluster.
@@ -89,7 +89,7 @@ async fn default_node(global: &Global, project: &str) -> anyhow::Result<(ApiClie
 
 /// Asks the servers, and the named node or else every usable one.
 async fn check_compose_support(client: &ApiClient, named: Option<&str>) -> anyhow::Result<()> {
-    anyhow::ensure!(!compat::keeps(compat::Release::V0_1), "FLOE_COMPAT is 0.1.0");
+    anyhow::ensure!(!compat::keeps_old(Behaviour::ConvertedJobs), "FLOE_COMPAT is 0.1.0");
     for stub in client.nodes(Rows::default()).await? {
         let is_candidate = named.map_or(is_usable(&stub), |name| stub.name == name);
         if is_candidate && !client.node(stub.id.as_str()).await?.attributes.contains_key(COMPOSE_ATTRIBUTE) {

@@ -17,6 +17,7 @@ use floe_api::{
 };
 use floe_model::{
     Job, Nanos,
+    behaviour::Behaviour,
     ids::DEFAULT_NAMESPACE,
     problem::{Problem, Silence},
 };
@@ -132,10 +133,13 @@ async fn has_fault(client: &ApiClient, problems: &[Problem]) -> anyhow::Result<b
     if problems.is_empty() || !problems.iter().all(|problem| ADVISORY_KINDS.contains(&problem.kind.as_str())) {
         return Ok(!problems.is_empty());
     }
-    Ok(match compat::selected()? {
-        Some(release) => release >= compat::Release::V0_4,
-        None => !fetch(client, vec![namespace_query(client), ("faults", "true".to_owned())]).await?.is_empty(),
-    })
+    if compat::keeps_old(Behaviour::AdviceExitCode) {
+        return Ok(false);
+    }
+    if compat::keeps_old(Behaviour::AdviceByCluster) {
+        return Ok(true);
+    }
+    Ok(!fetch(client, vec![namespace_query(client), ("faults", "true".to_owned())]).await?.is_empty())
 }
 
 pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> anyhow::Result<View> {

@@ -8,6 +8,7 @@ use crate::{
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, apps::NEEDS_CONSENT, releases::ReleaseRequest, route::endpoint};
 use floe_model::{
+    behaviour::Behaviour,
     stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
     tenancy::NamespaceSpec,
 };
@@ -17,7 +18,7 @@ pub(super) type Query = Vec<(&'static str, String)>;
 
 /// What the flags allow a release. Earlier releases of floe refused none of it.
 pub(super) fn consent(args: &ConsentArgs) -> Query {
-    let all = compat::keeps(compat::Release::V0_4).then(|| "*".to_owned());
+    let all = compat::keeps_old(Behaviour::Consent).then(|| "*".to_owned());
     let leave = args.leave.iter().chain(&all).map(|name| ("leave", name.clone()));
     leave.chain(args.take_over.iter().chain(&all).map(|name| ("take_over", name.clone()))).collect()
 }

@@ -250,9 +250,22 @@ fn upgrade_is_held_until_a_command_or_a_released_feature_finalizes_it() {
             assert!(floe("job plan compressed.json").stdout.contains("+ Compress"));
             assert!(floe("operator upgrade status").ok().contains("floe operator upgrade finalize"));
 
+            let is_old = |name: &str| {
+                let status = floe("operator upgrade status -json").json();
+                status["OldBehaviours"].as_array().unwrap().iter().any(|old| old["Name"] == name)
+            };
+            let names = ["releases", "apps", "app-guards", "site-tolerances", "uploads", "consent"];
+            assert_eq!(names.map(is_old), [true, true, true, true, false, false]);
+
             floe(line).ok();
             let expected = if line.ends_with("finalize") { CLUSTER_VERSION } else { 15 };
             assert_eq!(version(), expected, "{line}");
+            assert_eq!(names.map(is_old), [false, expected == 15, true, true, false, false], "{line}");
+            let mut script = world.command(&["operator", "upgrade", "status"]);
+            script.env("FLOE_COMPAT", "0.4.0");
+            let listed = run(script).ok();
+            let shown = ["An unnamed app gets warnings", "\nconsent ", "\ndeploy-as-release "].map(|text| listed.contains(text));
+            assert_eq!(shown, [true, true, false], "{listed}");
             let file = agent.data().join("server/cluster-version");
             eventually("the version is recorded", || (fs::read_to_string(&file).ok()? == format!("{expected}\n")).then_some(()));
             let check = format!("operator upgrade check -data-dir {}", agent.data().display());

@@ -14,9 +14,10 @@ pub use ownership::{check_new_app, check_stage_ports};
 use floe_model::{
     Job, JobId, Namespace,
     app::{
-        APPS_SINCE, LEAVE_KEY, TAKE_OVER_KEY,
+        LEAVE_KEY, TAKE_OVER_KEY,
         membership::{self, Evidence, Known},
     },
+    behaviour::Behaviour,
     declared::owner_of,
     release::{Release, ReleaseAction, ReleaseStatus},
     service::ingress::claimed_hostnames,
@@ -132,7 +133,7 @@ pub fn current(state: &State, app: &App) -> App {
 }
 
 fn is_strict(state: &State, app: &App) -> bool {
-    app.is_named || !state.predates(APPS_SINCE)
+    app.is_named || !state.keeps_old(Behaviour::AppGuards)
 }
 
 /// Reviews a release of `app`.

@@ -1,12 +1,12 @@
 //! A service's `ingress` block, and the routes that it declares. A route is a host name and a path prefix.
 
 use super::{Service, requirements::group_services};
-use crate::{Job, StringMap, TaskGroup};
+use crate::{Job, StringMap, TaskGroup, behaviour::Behaviour};
 use std::net::IpAddr;
 
 /// The first cluster version in which jobs may have `ingress` blocks and wildcard host names, and in which a job's older versions keep
 /// their routes reserved.
-pub const INGRESS_ROUTES_SINCE: u32 = 14;
+pub const INGRESS_ROUTES_SINCE: u32 = Behaviour::IngressRoutes.since();
 /// Node attribute set by ingress nodes that support `ingress` blocks and wildcard host names.
 pub const SERVES_ROUTES: &str = "floe.ingress_routes";
 /// The path prefix that covers every request.

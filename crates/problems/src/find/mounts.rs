@@ -3,7 +3,7 @@
 use crate::{Finding, Kind, finding::Object, text::job_command};
 use floe_model::{
     Job,
-    app::APPS_SINCE,
+    behaviour::Behaviour,
     data_volume::{DataVolume, Mobility},
     phrase::Phrase,
     problem::Severity,
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(state: &State) -> Vec<Finding> {
     // A new problem would change the exit code of an older cluster's health scripts.
-    let is_checked = |job: &Job| !state.predates(APPS_SINCE) || state.named_app(&job.namespace).is_some();
+    let is_checked = |job: &Job| !state.keeps_old(Behaviour::BypassedVolumes) || state.named_app(&job.namespace).is_some();
     let backed_up = state.jobs_that_write_volumes().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some()));
     let bypassed = backed_up.filter(|job| is_checked(job)).filter_map(|job| check_job(state, job));
     bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect()

@@ -9,6 +9,7 @@ use crate::{
 use floe_control::traffic::{SiteHealth, TrafficSummary};
 use floe_model::{
     Job, JobKey, Nanos, Timestamp,
+    behaviour::Behaviour,
     problem::{Hostname, ObjectType, Severity},
     service::{CheckStatus, routes::services},
     traffic::{RequestCounts, Site, latency_bound},
@@ -36,7 +37,7 @@ fn of_site(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timest
     let object = Object { namespace: namespace.as_str(), id: &id, ..Object::named(ObjectType::Hostname, hostname) };
     let site = Site { namespace: namespace.clone(), hostname: hostname.clone(), service: service.clone() };
     let stated = services(job).find(|own| own.name == *service).and_then(|own| own.ingress.as_deref());
-    let is_new = state.is_new_job(job);
+    let is_new = !state.job_keeps_old(job, Behaviour::SiteTolerances);
     let percent = stated.and_then(|block| block.tolerated_error_rate).or(is_new.then_some(DEFAULT_ERROR_PERCENT));
     let latency = stated.and_then(|block| block.tolerated_latency).or(is_new.then_some(DEFAULT_LATENCY));
     let trend = traffic.trends.get(&site);

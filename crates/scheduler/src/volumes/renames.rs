@@ -4,6 +4,7 @@ use crate::feasible::{Requirements, cache::FeasibilityCache, is_in_datacenter_an
 use floe_model::{
     Job, JobType, TaskGroup,
     app::APPS_SINCE,
+    behaviour::Behaviour,
     data_volume::{DataVolume, Mobility, shared_volumes},
     host_volume::{AccessMode, VolumeClaim},
     ids::{alloc_index, alloc_name},
@@ -67,7 +68,7 @@ fn existing_copy<'a>(view: &'a State, pending: PendingAlloc<'_>, volume: &DataVo
         return Some(first);
     }
     let app = job.app()?;
-    if view.predates(APPS_SINCE) && view.named_app(&job.namespace).is_none() {
+    if view.keeps_old(Behaviour::VolumeOfApp) && view.named_app(&job.namespace).is_none() {
         return None;
     }
     claims_of_others(view, pending, volume)

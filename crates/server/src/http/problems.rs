@@ -11,15 +11,13 @@ use floe_api::problems::{SilenceRequest, UpdateReport};
 use floe_model::{
     JobKey, Nanos, Timestamp,
     acl::{Area, Capability, Level},
+    behaviour::Behaviour,
     problem::{PROBLEMS_SINCE, Problem, Silence},
     traffic::TRAFFIC_SINCE,
 };
 use floe_problems::{Finding, Kind, Observations, find};
 use floe_state::{Command, Outcome, State, Table, Topic, problems::ProblemChange};
 use std::sync::Arc;
-
-/// The cluster version that introduces advisory problems.
-const ADVICE_SINCE: u32 = 15;
 
 const MAX_SILENCE: Nanos = Nanos::from_hours(30 * 24);
 /// Maximum number of silences in one namespace, and of those without one.
@@ -99,7 +97,7 @@ pub(super) async fn history(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let selects = selector(ctx)?;
-    let omits_advice = ctx.query.flag("faults").map_err(Failure::bad)? && ctx.server()?.view().predates(ADVICE_SINCE);
+    let omits_advice = ctx.query.flag("faults").map_err(Failure::bad)? && ctx.server()?.view().keeps_old(Behaviour::Advice);
     let is_advice = |problem: &Problem| floe_api::problems::ADVISORY_KINDS.contains(&problem.kind.as_str());
     let is_selected = |problem: &Arc<Problem>| selects(problem) && !(omits_advice && is_advice(problem));
     let (of_leader, now) =

@@ -4,6 +4,7 @@ use super::{Ctx, reply::Failure};
 use crate::core::failure::REQUEST_ID_SEPARATOR;
 use axum::extract::Request;
 use floe_api::{Query, Route};
+use floe_model::behaviour::Behaviour;
 use floe_state::{
     Command, Digest, State,
     requests::{MAX_REQUEST_ID_BYTES, RequestId},
@@ -11,7 +12,7 @@ use floe_state::{
 
 /// The cluster version from which a token is stored with its namespace. Before that version, a retry may reach an older server that does
 /// not add the namespace.
-const SCOPED_TOKENS_SINCE: u32 = 14;
+const SCOPED_TOKENS_SINCE: u32 = Behaviour::ScopedIdempotency.since();
 
 /// Reads the token from the query, or from the `Idempotency-Key` header, whose RFC draft puts it in quotes.
 pub(super) fn token(query: &Query, request: &Request) -> Option<String> {

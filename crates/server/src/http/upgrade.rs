@@ -4,9 +4,18 @@ use super::{
     Ctx,
     reply::{Failure, Reply},
 };
+use crate::core::ServerConfig;
 use axum::http::StatusCode;
-use floe_api::{Reason, upgrade::UpgradeStatus};
-use floe_model::{Job, container::compose::has_compose_settings};
+use floe_api::{
+    Reason,
+    upgrade::{OldBehaviour, UpgradeStatus},
+};
+use floe_model::{
+    Job, Node,
+    behaviour::{Behaviour, Scope},
+    container::compose::has_compose_settings,
+    node::REVISION_ATTRIBUTE,
+};
 use floe_state::{Command, Entry, Stamp, State};
 
 pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -14,7 +23,7 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn finalize(ctx: &Ctx) -> Result<Reply, Failure> {
-    let mut status = read_status(ctx).await?;
+    let status = read_status(ctx).await?;
     if !status.outdated_servers.is_empty() {
         let names = status.outdated_servers.join(", ");
         return Err(Failure::text(StatusCode::CONFLICT, format!("these servers run an older floe: {names}; upgrade or remove them first")));
@@ -22,12 +31,12 @@ pub(super) async fn finalize(ctx: &Ctx) -> Result<Reply, Failure> {
     if status.can_finalize() {
         ctx.server()?.consensus().finalize_upgrade(status.target_version).await.map_err(Failure::internal)?;
     }
-    status.cluster_version = status.target_version;
-    Reply::plain(&status)
+    Reply::plain(&read_status(ctx).await?)
 }
 
 async fn read_status(ctx: &Ctx) -> Result<UpgradeStatus, Failure> {
-    let cluster_version = ctx.current_state().await?.cluster_version();
+    let state = ctx.current_state().await?;
+    let cluster_version = state.cluster_version();
     let members = ctx.server()?.consensus().members();
     let target_version = members.iter().map(|member| member.address.supported_version()).fold(cluster_version, u32::max);
     let outdated = members.into_iter().filter(|member| member.address.supported_version() < target_version);
@@ -35,7 +44,30 @@ async fn read_status(ctx: &Ctx) -> Result<UpgradeStatus, Failure> {
     status.cluster_version = cluster_version;
     status.target_version = target_version;
     status.outdated_servers = outdated.map(|member| member.address.name).collect();
+    let config = ctx.server()?.config();
+    let nodes = state.nodes().filter(|node| !state.is_agent_revoked(node.id.as_str()));
+    status.outdated_clients = nodes.filter(|node| is_behind(node, config)).map(|node| node.name.clone()).collect();
+    status.outdated_clients.sort();
+    status.old_behaviours = Behaviour::ALL.iter().filter_map(|behaviour| in_force(&state, *behaviour)).collect();
     Ok(status)
+}
+
+/// Whether the node runs an earlier release than this server.
+fn is_behind(node: &Node, server: &ServerConfig) -> bool {
+    fn numbers(version: &str) -> Vec<u64> {
+        version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
+    }
+    // With `client.reported_version`, a node of this very build states an earlier version.
+    let is_same_build = node.attributes.get(REVISION_ATTRIBUTE).is_some_and(|revision| revision == server.revision);
+    !is_same_build && numbers(node.attributes.get("nomad.version").map_or("", String::as_str)) < numbers(server.version)
+}
+
+fn in_force(state: &State, behaviour: Behaviour) -> Option<OldBehaviour> {
+    let mut old = OldBehaviour::from(behaviour);
+    if behaviour.scope() == Scope::Job {
+        old.jobs = state.jobs().filter(|job| !job.stop && job.parent_id.is_empty() && state.job_keeps_old(job, behaviour)).count();
+    }
+    (old.jobs > 0 || state.keeps_old(behaviour)).then_some(old)
 }
 
 /// Raises the cluster version if a request failed for the lack of one that is given on demand. Returns whether to repeat the request.
@@ -70,4 +102,26 @@ pub(super) fn raised_state(ctx: &Ctx, state: &State) -> Option<State> {
 pub(super) fn not_final(feature: &str) -> Failure {
     let advice = "upgrade all servers, and then run floe operator upgrade finalize";
     Failure::bad(format!("{feature} needs a higher cluster version: {advice}")).with_reason(Some(Reason::AheadOfCluster))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_behind_if_another_build_has_an_earlier_version() {
+        let server = ServerConfig { version: "0.5.0", revision: "own", ..ServerConfig::default() };
+        for (version, revision, expected) in [
+            ("0.1.0", None, true),
+            ("0.4.0", Some("other"), true),
+            ("0.1.0", Some("own"), false),
+            ("0.5.0", Some("other"), false),
+            ("0.10.0", Some("other"), false),
+        ] {
+            let mut node = Node::default();
+            node.attributes.insert("nomad.version".to_owned(), version.to_owned());
+            node.attributes.extend(revision.map(|revision| (REVISION_ATTRIBUTE.to_owned(), revision.to_owned())));
+            assert_eq!(is_behind(&node, &server), expected, "{version} {revision:?}");
+        }
+    }
 }

@@ -14,13 +14,13 @@ use crate::core::{
 };
 use axum::{body::Bytes, extract::State as Shared, http::StatusCode, response::Response};
 use floe_api::rpc::{Enroll, Standing};
-use floe_model::Timestamp;
+use floe_model::{Timestamp, behaviour::Behaviour};
 use floe_pki::{AgentId, HostSecret, Role, TokenHash};
 use floe_state::{Command, State, command::Refusal, digest::Digest, requests::RequestId, tokens::JoinRole};
 use sha2::{Digest as _, Sha256};
 
 /// From this cluster version on, the token of a host secret is valid only for its host's name. Older servers would not find such a token.
-const NAMED_TOKENS_SINCE: u32 = 14;
+const NAMED_TOKENS_SINCE: u32 = Behaviour::NamedJoinTokens.since();
 
 /// The storage hash of a token that is bound to a host name.
 pub(super) fn named_hash(hash: &str, name: &str) -> String {

@@ -5,7 +5,7 @@ use crate::{
     command::{Outcome, Refusal, RegisterJob},
     rollout::DEPLOYMENT_RETRIES,
 };
-use floe_model::{EvalId, EvalTrigger, Job, JobKey, JobStatus, JobType, change};
+use floe_model::{EvalId, EvalTrigger, Job, JobKey, JobStatus, JobType, behaviour::Behaviour, change};
 use std::sync::Arc;
 
 impl Writer<'_> {
@@ -121,7 +121,7 @@ impl Writer<'_> {
         let eval_id = if job.is_template() { EvalId::default() } else { self.new_eval(&job, EvalTrigger::JobDeregister, |_| {}) };
         self.cancel_blocked(key, "the job was stopped", |_| true);
         self.cancel_deployments(key, "Cancelled because job is stopped");
-        if purge && job.is_template() && self.state.is_new_job(&job) {
+        if purge && job.is_template() && !self.state.job_keeps_old(&job, Behaviour::PurgedRuns) {
             // Nothing would list them, or report that one hangs.
             let runs = self.state.children_of(&job).filter(|run| !run.stop && run.status != JobStatus::Dead);
             for run in runs.map(|run| run.key()).collect::<Vec<_>>() {

@@ -13,6 +13,7 @@ use floe_api::{
 use floe_model::{
     Job, Nanos, Node, Task,
     app::pinned_node,
+    behaviour::Behaviour,
     container::{
         compose::{COMPOSE_ATTRIBUTE, Compose, MAX_KILL_TIMEOUT_ATTRIBUTE},
         config_strings,
@@ -136,7 +137,6 @@ impl Target {
 
     /// Until an upgrade is final, the node may go back to a release that would not start such a task.
     pub(super) async fn has_tmpfs_options(&self, client: &ApiClient) -> Result<bool, ApiError> {
-        const SINCE: u32 = 16;
         let is_in_use = self.previous.iter().flat_map(tasks).any(|task| task.config.contains_key("tmpfs"));
         let Some(node) = &self.node else { return Ok(is_in_use) };
         if !node.attributes.contains_key(floe_api::node::TMPFS_OPTIONS_ATTRIBUTE) {
@@ -144,7 +144,7 @@ impl Target {
         }
         match client.call(endpoint::UpgradeStatus, &[], &()).await {
             Err(ApiError::Refused { .. }) => Ok(is_in_use),
-            status => Ok(status?.value.cluster_version >= SINCE),
+            status => Ok(status?.value.cluster_version >= Behaviour::TmpfsOptions.since()),
         }
     }
 

@@ -21,8 +21,8 @@ use floe_api::{
     types::JobPlanResponse,
 };
 use floe_model::{
-    Job, JobId, Task, container::image_setting, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase, resources::DEFAULT_MEMORY_MB,
-    secret::UNUSABLE, upload::UploadRef,
+    Job, JobId, Task, behaviour::Behaviour, container::image_setting, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase,
+    resources::DEFAULT_MEMORY_MB, secret::UNUSABLE, upload::UploadRef,
 };
 use std::{path::Path, process::ExitCode, time::Duration};
 
@@ -89,7 +89,7 @@ pub(super) async fn run(
     query: &Query,
     args: &DeployArgs,
 ) -> anyhow::Result<Attempt> {
-    if compat::keeps(compat::Release::V0_1) && request.app.is_empty() && !super::needs_release(args) {
+    if compat::keeps_old(Behaviour::DeployAsRelease) && request.app.is_empty() && !super::needs_release(args) {
         return Ok(Attempt::Impossible("FLOE_COMPAT is 0.1.0"));
     }
     let Some(client) = &common_client(selected, sources) else {

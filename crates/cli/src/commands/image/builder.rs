@@ -4,6 +4,7 @@ use super::LocalImage;
 use crate::{args::image::Engine, compat, output};
 use anyhow::{Context, ensure};
 use floe_compose::Build;
+use floe_model::behaviour::Behaviour;
 use std::{
     collections::BTreeMap,
     path::Path,
@@ -93,7 +94,7 @@ impl Builder {
         if let Err(error) = untagged {
             output::warning(&format!("the tag {own_tag} was not removed: {error:#}"));
         }
-        if !self.may_emulate && !compat::keeps(compat::Release::V0_4) {
+        if !self.may_emulate && !compat::keeps_old(Behaviour::BuildArchitecture) {
             image.check_programs().await?;
         }
         image.label = format!("{} in {program}", lasting_tag(build));

@@ -3,9 +3,15 @@
 use crate::{
     args::{Global, upgrade::UpgradeCommand},
     commands::{block_on, client},
-    output::{REGION, View},
+    compat,
+    output::{REGION, View, row, table},
 };
-use floe_api::{ApiClient, route::endpoint, upgrade::UpgradeStatus};
+use floe_api::{
+    ApiClient,
+    route::endpoint,
+    upgrade::{OldBehaviour, UpgradeStatus},
+};
+use floe_model::behaviour::Behaviour;
 use std::process::ExitCode;
 
 pub(in crate::commands) fn command(global: &Global, command: &UpgradeCommand) -> anyhow::Result<ExitCode> {
@@ -20,7 +26,17 @@ pub(in crate::commands) fn command(global: &Global, command: &UpgradeCommand) ->
 }
 
 async fn status(client: &ApiClient, json: bool) -> anyhow::Result<View> {
-    View::json_or(json, &client.call(endpoint::UpgradeStatus, &[], &()).await?.value, describe)
+    let mut status = client.call(endpoint::UpgradeStatus, &[], &()).await?.value;
+    status.old_behaviours.extend(Behaviour::ALL.iter().copied().filter(|row| compat::keeps_old(*row)).map(OldBehaviour::from));
+    View::json_or(json, &status, |status| describe(status).then(old_behaviours(&status.old_behaviours)))
+}
+
+fn old_behaviours(all: &[OldBehaviour]) -> View {
+    let rows = table(["Name", "Scope", "Changed In", "Behaviour"], all, |old| {
+        let scope = if old.jobs == 0 { old.scope.clone() } else { format!("{} ({})", old.scope, old.jobs) };
+        row![old.name, scope, old.since, old.description.replace('`', "")]
+    });
+    rows.titled_if_any("Old Behaviours")
 }
 
 async fn finalize(client: &ApiClient) -> anyhow::Result<View> {
@@ -28,7 +44,7 @@ async fn finalize(client: &ApiClient) -> anyhow::Result<View> {
 }
 
 fn describe(status: &UpgradeStatus) -> View {
-    let UpgradeStatus { cluster_version, target_version, outdated_servers, .. } = status;
+    let UpgradeStatus { cluster_version, target_version, outdated_servers, outdated_clients, .. } = status;
     let next = if status.can_finalize() {
         format!("The upgrade to version {target_version} becomes final within a day, or with: floe operator upgrade finalize{REGION}")
     } else if outdated_servers.is_empty() {
@@ -38,4 +54,7 @@ fn describe(status: &UpgradeStatus) -> View {
     };
     View::line(format!("The cluster has version {cluster_version}. Its servers need a release that supports at least that version."))
         .then(View::line(next))
+        .then(
+            View::line(format!("These clients run an earlier release: {}", outdated_clients.join(", "))).when(!outdated_clients.is_empty()),
+        )
 }

@@ -15,6 +15,7 @@ use anyhow::Context;
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
     EvalStatus, JobId,
+    behaviour::Behaviour,
     release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
 };
 use std::{
@@ -68,7 +69,7 @@ pub(in crate::commands) async fn follow(
         if ended.status != ReleaseStatus::Superseded {
             outage(client, &ended).await.into_iter().for_each(output::line);
         }
-        if ended.status == ReleaseStatus::Successful && !compat::keeps(compat::Release::V0_4) {
+        if ended.status == ReleaseStatus::Successful && !compat::keeps_old(Behaviour::UnchangedJobHealth) {
             return recovery::wait(client, &ended).await.map(exit_code);
         }
         Ok::<_, ApiError>(exit_code(ended.status == ReleaseStatus::Successful))

@@ -15,7 +15,8 @@ use floe_api::{
     types::{AllocRestartRequest, AllocationListStub},
 };
 use floe_model::{
-    AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, phrase::Phrase, service::CheckStatus,
+    AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, behaviour::Behaviour, phrase::Phrase,
+    service::CheckStatus,
 };
 use health::HealthWait;
 use std::{process::ExitCode, time::Duration};
@@ -107,7 +108,9 @@ async fn restart_batch(client: &ApiClient, job: &Job, batch: &[AllocationListStu
         let restart = async { if args.reschedule { reschedule(client, alloc, args).await } else { restart(client, alloc, args).await } };
         let result = tokio::time::timeout(timeout, restart).await.context("it is not running again").and_then(|result| result);
         let result = match result {
-            Ok(running) if !args.no_health_wait && !compat::keeps(compat::Release::V0_1) => wait_until_healthy(client, &running).await,
+            Ok(running) if !args.no_health_wait && !compat::keeps_old(Behaviour::RestartHealthWait) => {
+                wait_until_healthy(client, &running).await
+            }
             result => result.map(drop),
         };
         let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);

@@ -17,6 +17,7 @@ use floe_api::{
     route::endpoint,
     types::{VolumeAcceptRequest, VolumeBackupRequest, VolumeOperationDetails, VolumeRestorePart, VolumeRestoreRequest, VolumeSelector},
 };
+use floe_model::behaviour::Behaviour;
 use std::{
     io::{IsTerminal, Write},
     process::ExitCode,
@@ -90,7 +91,7 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
     let mut request = VolumeRestoreRequest {
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
-        only: args.only || (compat::keeps(compat::Release::V0_1) && !args.undo),
+        only: args.only || (compat::keeps_old(Behaviour::RestoreOfSet) && !args.undo),
         undo: args.undo,
         snapshot_id,
         in_place: true,

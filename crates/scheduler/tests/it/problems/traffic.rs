@@ -234,7 +234,7 @@ fn traffic_features_and_ended_problems_need_their_cluster_version() {
     };
     open_and_end(&mut world, "early");
     world = world.upgraded();
-    assert!(world.state.predates(TRAFFIC_SINCE));
+    assert!(world.state.keeps_old(floe_model::behaviour::Behaviour::RequestLog));
     open_and_end(&mut world, "once");
     (0..MAX_ENDED_PROBLEMS.1 + 5).for_each(|_| open_and_end(&mut world, "flaps"));
     let count = |id: &str| world.state.ended_problems().filter(|problem| problem.id == id).count();

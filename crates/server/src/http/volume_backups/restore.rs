@@ -31,9 +31,10 @@ use floe_model::{
     acl::Capability,
     app::APPS_SINCE,
     backup_policy::Consistency,
+    behaviour::Behaviour,
     container::is_valid_name,
     ids::short,
-    volume_operation::{DataOperation, HoldReason, OperationKind, VOLUME_SETS_SINCE, VolumeRef},
+    volume_operation::{DataOperation, HoldReason, OperationKind, VolumeRef},
 };
 use floe_restic::{BackupState, VolumeBackup};
 use floe_scheduler::volumes::{check_restart, check_target};
@@ -250,7 +251,7 @@ async fn may_come_along(ctx: &Ctx, state: &State, namespace: &Namespace, named: 
         }
     }
     let Some(target) = occupied else { return Ok(true) };
-    if state.predates(VOLUME_SETS_SINCE) && named.iter().all(|(_, backup)| was_requested(state, backup)) {
+    if state.keeps_old(Behaviour::WholeSetRestores) && named.iter().all(|(_, backup)| was_requested(state, backup)) {
         return Ok(false);
     }
     // A backup does not record its commands.

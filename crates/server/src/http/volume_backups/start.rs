@@ -26,8 +26,9 @@ use floe_model::{
     Namespace,
     acl::Capability,
     backup_policy::{BackupPolicy, Consistency},
+    behaviour::Behaviour,
     data_volume::is_local,
-    volume_operation::{DataOperation, OperationKind, VOLUME_SETS_SINCE, VolumeKind, VolumeRef},
+    volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
 };
 use floe_restic::VolumeBackup;
 use floe_scheduler::volumes::{check_restart, check_target, choose_node};
@@ -104,7 +105,7 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     let operations = match authorized_set(ctx, &state, &namespace, operation.clone()) {
         // A token from before sets has the rights for one volume.
-        Err(_) if state.predates(VOLUME_SETS_SINCE) => {
+        Err(_) if state.keeps_old(Behaviour::WholeSetBackups) => {
             authorize(ctx, &namespace, &operation)?;
             "the token may not mount the group's other volumes, so only this one is saved".clone_into(&mut operation.warning);
             vec![DataOperation { dump: dump_kind(&state, &operation).unwrap_or_default(), ..operation.clone() }]

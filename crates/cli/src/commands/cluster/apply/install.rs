@@ -15,6 +15,7 @@ use floe_inventory::{
     Host,
     machine::{check_installer, check_space},
 };
+use floe_model::behaviour::Behaviour;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -136,7 +137,7 @@ impl Installation<'_> {
 /// The nixos-anywhere of the nixpkgs in the flake's lock file.
 fn default_installer() -> Command {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    if compat::keeps(compat::Release::V0_1) && std::env::split_paths(&path).any(|dir| dir.join("nixos-anywhere").is_file()) {
+    if compat::keeps_old(Behaviour::PinnedInstaller) && std::env::split_paths(&path).any(|dir| dir.join("nixos-anywhere").is_file()) {
         return Command::new("nixos-anywhere");
     }
     let mut nix = nix();

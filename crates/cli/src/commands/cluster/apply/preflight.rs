@@ -16,6 +16,7 @@ use floe_inventory::{
     Host,
     machine::{self, Findings, Hardware, PERSISTENT_PATHS, Requirements},
 };
+use floe_model::behaviour::Behaviour;
 use std::collections::BTreeMap;
 
 /// A host whose machine fits its configuration.
@@ -107,7 +108,7 @@ fn check_login(host: &Host, needs: &Requirements, found: &mut Findings) -> anyho
     let has_other_logins = needs.has_other_logins || keys.iter().any(|key| key.contains("cert-authority"));
     match Remote(host).login().match_keys(keys)? {
         KeyMatch::Offered => {}
-        KeyMatch::Other(key) if !has_other_logins && !compat::keeps(compat::Release::V0_4) => found.errors.push(format!(
+        KeyMatch::Other(key) if !has_other_logins && !compat::keeps_old(Behaviour::SshKeyCheck) => found.errors.push(format!(
             "the installed system would not accept the SSH key {key:?}, with which you log in: add its public key to {option}"
         )),
         KeyMatch::Other(_) | KeyMatch::Unknown => {

@@ -51,7 +51,8 @@ fn only_jobs_after_the_upgrade_get_the_default_tolerances() {
     world.register(&service(2));
     world.register(&job("new", JobType::Service, 1));
     let state = State::decode(&world.state.encode()).unwrap();
-    assert_eq!(["web", "new"].map(|id| state.is_new_job(state.job(&key(id)).unwrap())), [false, true]);
+    let tolerances = floe_model::behaviour::Behaviour::SiteTolerances;
+    assert_eq!(["web", "new"].map(|id| state.job_keeps_old(state.job(&key(id)).unwrap(), tolerances)), [true, false]);
 }
 
 #[test]
