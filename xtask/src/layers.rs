@@ -43,7 +43,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "catalog", kind: Kind::Pure, may_use: &["model"] },
     Layer { name: "state", kind: Kind::Pure, may_use: &["model"] },
     Layer { name: "scheduler", kind: Kind::Pure, may_use: &["model", "state"] },
-    Layer { name: "control", kind: Kind::Pure, may_use: &["model", "state"] },
+    Layer { name: "control", kind: Kind::Pure, may_use: &["model", "state", "scheduler"] },
     Layer { name: "admission", kind: Kind::Pure, may_use: &["model", "state", "control", "scheduler", "template"] },
     Layer { name: "tasks", kind: Kind::Pure, may_use: &["model"] },
     Layer { name: "problems", kind: Kind::Pure, may_use: &["model", "state", "control", "scheduler", "tasks"] },

@@ -53,7 +53,7 @@ pub mod volumes;
 pub use draft::{MAX_PLAN_PLACEMENTS, MAX_PLAN_STOPS};
 pub use explain::explain;
 pub use explanation::Explanation;
-pub use feasible::{BRIDGE_ATTRIBUTE, constraint_filter, is_in_datacenter_and_pool};
+pub use feasible::{BRIDGE_ATTRIBUTE, constraint_filter, feasibility_filter, is_in_datacenter_and_pool};
 pub use preview::{Preview, preview};
 pub use unblock::may_unblock;
 

@@ -1,19 +1,15 @@
 //! Finds the written data that a release would leave behind, while an empty or older volume takes its place.
 
 use super::{
-    Consent, Intent, Objection, Permit, current,
+    Gravity, Intent, Objection, Permit,
     failed_use::{Departure, is_undoing_failure},
     is_strict,
 };
 use floe_model::{
     AllocClientStatus, Job, JobId, JobKey, Namespace,
     app::{Mount, mounts},
-    declared::owner_of,
-    release::{Release, ReleaseStatus},
-    service::routes::services,
 };
 use floe_state::{State, apps::App};
-use std::collections::BTreeSet;
 
 pub(super) struct Loss {
     pub(super) mount: Mount,
@@ -75,35 +71,92 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
+    /// The first rule that applies decides.
     fn fate(&self, old: &Mount) -> Fate<'_> {
         if self.after.iter().any(|new| new.is_same(old)) {
             return Fate::Unchanged;
         }
-        let added = || self.after.iter().filter(|new| !self.live.iter().any(|own| own.is_same(new)));
-        if let Some(new) = added().find(|new| new.job == old.job && new.path == old.path) {
+        if let Some(new) = self.exchanged_for(old) {
             return Fate::Replaced(new);
         }
-        if added().any(|new| new.has_volume_of(old) && new.path == old.path) {
+        if self.goes_to_another_job(old) {
             return Fate::Continued;
         }
-        let is_mounted = self.after.iter().any(|new| new.has_volume_of(old));
-        let ends_now = self.live.iter().any(|own| own.is_same(old)) && !self.intent.dropped.contains(&old.job) && !old.has_files;
-        let gained = || added().filter(|new| !self.before.iter().any(|own| own.has_volume_of(new)));
-        let unlike = || gained().find(|new| self.is_strict && ends_now && !is_mounted && !new.has_files);
-        if let Some(new) = gained().find(|new| are_alike(old, new)).or_else(unlike) {
+        if let Some(new) = self.alike_successor(old).or_else(|| self.unlike_successor(old)) {
             return Fate::Replaced(new);
         }
-        if let Some(new) = added().find(|new| new.has_volume_of(old) && !old.has_files) {
+        if let Some(new) = self.at_another_path(old) {
             return Fate::Moved(new);
         }
-        if !old.has_files && self.intent.jobs.iter().any(|job| job.id == old.job && !job.job_type.is_batch()) {
+        if self.is_dropped_by_its_service(old) {
             return Fate::Unmounted;
         }
-        if is_mounted {
+        if self.stays_mounted(old) {
             return Fate::Continued;
         }
-        self.after.iter().find(|new| ends_now && are_alike(old, new)).map_or(Fate::Unchanged, Fate::Outlived)
+        self.alike_survivor(old).map_or(Fate::Unchanged, Fate::Outlived)
     }
+
+    /// The mounts that no running job has.
+    fn added(&self) -> impl Iterator<Item = &Mount> {
+        self.after.iter().filter(|new| !self.live.iter().any(|own| own.is_same(new)))
+    }
+
+    /// The added mounts of volumes that the app is not using.
+    fn gained(&self) -> impl Iterator<Item = &Mount> {
+        self.added().filter(|new| !self.before.iter().any(|own| own.has_volume_of(new)))
+    }
+
+    /// Whether this very release ends the mount. A job that only left the file keeps running, and a deploy brings a project's files again.
+    fn ends_now(&self, old: &Mount) -> bool {
+        self.live.iter().any(|own| own.is_same(old)) && !self.intent.dropped.contains(&old.job) && !old.has_files
+    }
+
+    /// Some job still has the volume, so its data is not abandoned.
+    fn stays_mounted(&self, old: &Mount) -> bool {
+        self.after.iter().any(|new| new.has_volume_of(old))
+    }
+
+    /// The job has another volume at the same path, as after a change from `db15` to `db17`.
+    fn exchanged_for(&self, old: &Mount) -> Option<&Mount> {
+        self.added().find(|new| new.job == old.job && new.path == old.path)
+    }
+
+    /// A renamed job takes its volume along.
+    fn goes_to_another_job(&self, old: &Mount) -> bool {
+        self.added().any(|new| new.has_volume_of(old) && new.path == old.path)
+    }
+
+    /// The job and its volume are both renamed, and the path or the service name shows that they have the old purpose.
+    fn alike_successor(&self, old: &Mount) -> Option<&Mount> {
+        self.gained().find(|new| are_alike(old, new))
+    }
+
+    /// The path and the service have changed too. The app then leaves one volume and gains another in one release.
+    fn unlike_successor(&self, old: &Mount) -> Option<&Mount> {
+        let is_abandoned = self.is_strict && self.ends_now(old) && !self.stays_mounted(old);
+        self.gained().find(|new| is_abandoned && !new.has_files)
+    }
+
+    /// The volume is mounted elsewhere, while the program may go on writing to the old path.
+    fn at_another_path(&self, old: &Mount) -> Option<&Mount> {
+        self.added().find(|new| new.has_volume_of(old) && !old.has_files)
+    }
+
+    /// A service would write into its container from now on. A batch job, such as a migration, may just not need the volume any longer.
+    fn is_dropped_by_its_service(&self, old: &Mount) -> bool {
+        !old.has_files && self.intent.jobs.iter().any(|job| job.id == old.job && !job.job_type.is_batch())
+    }
+
+    /// The successor was started empty in an earlier release, and this one stops the job that has the data.
+    fn alike_survivor(&self, old: &Mount) -> Option<&Mount> {
+        self.after.iter().find(|new| self.ends_now(old) && are_alike(old, new))
+    }
+}
+
+/// Another job with another volume takes over while the old job ends, so nothing shows that the data is gone.
+fn is_replaced_unnoticed(old: &Mount, fate: &Fate<'_>, intent: &Intent<'_>) -> bool {
+    matches!(fate, Fate::Replaced(new) if new.job != old.job) && !intent.dropped.contains(&old.job)
 }
 
 /// The app's own data that the release leaves. Marks it in `app`, so that the user is asked once.
@@ -142,7 +195,7 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
         let objection = Objection {
             text: format!("volume {:?} has the data of job {:?}, but {change}", old.volume, old.job),
             permit: Permit::Leave(old.volume.clone()),
-            is_silent: matches!(fate, Fate::Replaced(new) if new.job != old.job) && !intent.dropped.contains(&old.job),
+            gravity: Gravity::known(is_replaced_unnoticed(old, &fate, intent)),
         };
         let departure = match fate {
             Fate::Moved(_) => Departure::Moved,
@@ -170,121 +223,7 @@ pub(super) fn written_twice(state: &State, app: &App, intent: &Intent<'_>) -> Ve
             "jobs {:?} and {:?} would both write volume {:?}, which corrupts a database; to rename a job, use -prune",
             old.job, new.job, old.volume
         );
-        Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), is_silent: false })
+        Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), gravity: Gravity::Fact })
     };
     services().filter(|job| intent.dropped.contains(&job.id)).flat_map(mounts).filter_map(objection).collect()
-}
-
-/// The data that a new or removed app has had since under another name, or in another namespace.
-pub(super) fn of_predecessors(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) -> Vec<Objection> {
-    let wanted: Vec<_> = intent.jobs.iter().flat_map(|job| mounts(job)).collect();
-    let last_release = |app: &App| state.releases_of(&app.namespace, &app.name).find(|release| !release.is_removal());
-    let is_running = state.members(app).iter().any(|job| !job.stop && !job.runs_once());
-    let own_index = if app.data.is_empty() { 0 } else { last_release(app).map_or(0, |release| release.create_index) };
-    if wanted.is_empty() || (is_running && !app.data.is_empty() && (has_worked(state, app) || !app.is_named)) {
-        return Vec::new();
-    }
-    let mut found = Vec::new();
-    let mut newest = own_index;
-    let may_precede = |other: &App| other.namespace == app.namespace || (app.stage.is_empty() && other.stage.is_empty());
-    for other in state.apps().iter().filter(|other| other.key() != app.key() && may_precede(other)) {
-        let Some(last) = last_release(other).filter(|release| release.create_index > newest) else { continue };
-        let urls = crate::releases::urls(intent.jobs.iter().copied());
-        let has_its_url = last.urls.iter().any(|url| urls.contains(url));
-        if !has_its_url && !resembles(app, intent, other, last) {
-            continue;
-        }
-        let App { name, namespace, data, .. } = current(state, other);
-        let kept = data.into_iter().filter(|used| !used.is_left).map(|used| used.mount);
-        let written: Vec<_> = kept.filter(|old| is_written(state, &namespace, old)).collect();
-        if !written.is_empty() {
-            newest = last.create_index;
-            found.clear();
-        }
-        let is_neighbour = namespace == app.namespace;
-        for old in written {
-            let is_wanted = wanted.iter().any(|new| new.has_volume_of(&old));
-            let has_copy = app.data.iter().any(|used| used.mount.has_volume_of(&old) && is_written(state, &app.namespace, &used.mount));
-            if is_wanted && (is_neighbour || (old.is_named && !has_copy && consent.brings_from(&namespace))) {
-                continue;
-            }
-            let advice = if is_neighbour {
-                format!("to go on with it, deploy with -app {name}")
-            } else if is_wanted && has_copy {
-                two_copies(state, app, other)
-            } else if !app.is_named {
-                format!("to go on with it, deploy to the namespace {namespace}, or name the app in its file")
-            } else if !is_wanted {
-                format!("to bring it along, first give the volume that name in the file (in Compose, with name: {})", old.volume)
-            } else {
-                format!("to bring it along, run floe app remove -namespace {namespace} {name}, and deploy with -from {namespace}")
-            };
-            let text = format!("it would start without volume {:?} of app {name:?} in namespace {namespace:?}; {advice}", old.volume);
-            found.push(Objection { text, permit: Permit::Leave(old.volume), is_silent: has_its_url || other.is_named });
-        }
-    }
-    if app.is_named && app.stage.is_empty() && app.data.is_empty() {
-        found.extend(wanted.iter().filter_map(|mount| of_plain_job(state, app, intent, consent, mount)));
-    }
-    found
-}
-
-fn has_worked(state: &State, app: &App) -> bool {
-    state.releases_of(&app.namespace, &app.name).any(|release| release.status == ReleaseStatus::Successful && !release.is_removal())
-}
-
-/// The advice for an app whose own copy of a volume is older than that of `newer`.
-fn two_copies(state: &State, app: &App, newer: &App) -> String {
-    let removal = |app: &App| format!("floe app remove -delete-data -namespace {} {}", app.namespace, app.name);
-    let advice = if !has_worked(state, newer) {
-        format!("that app has no successful release: to drop it with its copy, run {}", removal(newer))
-    } else if app.is_named {
-        format!("to copy the volume again, first run {}", removal(app))
-    } else {
-        "to go on with the newer data, name the app in its file".to_owned()
-    };
-    format!("it would run on its own copy, which was in use before that one; {advice}")
-}
-
-/// Whether `other` looks like another form of `app`, although they have no URL in common.
-fn resembles(app: &App, intent: &Intent<'_>, other: &App, last: &Release) -> bool {
-    fn groups<'j>(jobs: impl Iterator<Item = &'j Job>) -> BTreeSet<&'j str> {
-        jobs.flat_map(|job| &job.task_groups).map(|group| group.name.as_str()).collect()
-    }
-    let has_hosts = !last.urls.is_empty() || intent.jobs.iter().flat_map(|job| services(job)).any(|service| !service.hostnames.is_empty());
-    let has_same_source = app.source.is_same(&other.source);
-    let old = groups(last.specs());
-    let new = groups(intent.jobs.iter().copied());
-    let shares_most = 2 * old.intersection(&new).count() > old.len().max(new.len());
-    let has_same_shape = !has_hosts && (old == new || (shares_most && has_same_source == Some(true) && intent.inventory().is_none()));
-    if other.is_named {
-        let is_renamed = has_same_shape && has_same_source == Some(true) && intent.inventory().is_none();
-        return is_renamed || (other.name == app.name && has_same_source != Some(false));
-    }
-    if app.is_named {
-        return other.name == app.name || (has_same_shape && has_same_source != Some(false));
-    }
-    has_same_shape && has_same_source == Some(true) && other.namespace == app.namespace && intent.inventory().is_none()
-}
-
-/// The data of a job that was never part of a release, and now moves into the namespace of a named app.
-fn of_plain_job(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent, mount: &Mount) -> Option<Objection> {
-    let claims =
-        state.volume_claims().filter(|claim| claim.job_id == mount.job && claim.namespace != app.namespace && mount.matches(claim));
-    let mut jobs = claims.filter_map(|claim| state.job(&claim.job_key()));
-    let old =
-        jobs.find(|job| job.app().is_none() && owner_of(&job.meta) == intent.inventory() && state.named_app(&job.namespace).is_none())?;
-    let namespace = &old.namespace;
-    if mount.is_named && consent.brings_from(namespace) {
-        return None;
-    }
-    Some(Objection {
-        text: format!(
-            "it would start without volume {:?} of job {:?} in namespace {namespace:?}; to bring it along, stop that job, and \
-             deploy with -from {namespace}",
-            mount.volume, old.id
-        ),
-        permit: Permit::Leave(mount.volume.clone()),
-        is_silent: true,
-    })
 }

@@ -1,12 +1,14 @@
 //! Reviews a release before it starts: it must take nothing from another app or source, and leave no written data behind.
 //!
-//! An unnamed app in a cluster from before cluster version 16 is refused only where the result would be wrong without a warning.
+//! The review refuses only what it knows, and warns of what it infers from names or likeness. See [`Gravity`].
 
 mod data;
 mod failed_use;
 pub mod health;
 pub mod migrations;
 mod ownership;
+mod predecessors;
+mod source;
 
 pub use data::is_written;
 pub use ownership::{check_new_app, check_stage_ports};
@@ -56,6 +58,8 @@ pub struct Intent<'a> {
     pub dropped: Vec<JobId>,
     /// The jobs that are left out on purpose.
     pub kept: &'a [JobId],
+    /// The commit of its files; empty if that is unknown.
+    pub commit: &'a str,
 }
 
 impl<'a> Intent<'a> {
@@ -79,7 +83,7 @@ impl<'a> Intent<'a> {
 pub struct Review {
     /// The app's row from then on.
     pub app: App,
-    /// What only a named app or a new cluster would be refused, and the volumes of failed releases that stay behind.
+    /// The objections that do not refuse this app, and the volumes of failed releases that stay behind.
     pub warnings: Vec<String>,
 }
 
@@ -92,8 +96,32 @@ enum Permit {
 struct Objection {
     text: String,
     permit: Permit,
-    /// Whether earlier releases of floe got this wrong without a warning.
-    is_silent: bool,
+    gravity: Gravity,
+}
+
+/// Which apps an objection refuses. The others get it as a warning.
+#[derive(Clone, Copy)]
+enum Gravity {
+    /// None: it is inferred from names or likeness, which intended uses have too.
+    Guess,
+    /// Named apps, and all in a cluster without the old [`Behaviour::AppGuards`].
+    Fact,
+    /// All: earlier releases of floe lost or mixed data this way without a warning.
+    Fault,
+}
+
+impl Gravity {
+    fn known(is_fault: bool) -> Self {
+        if is_fault { Self::Fault } else { Self::Fact }
+    }
+
+    fn refuses(self, state: &State, app: &App) -> bool {
+        match self {
+            Self::Guess => false,
+            Self::Fact => is_strict(state, app),
+            Self::Fault => true,
+        }
+    }
 }
 
 /// The app that the jobs of one namespace belong to, unless `name` says so.
@@ -136,6 +164,11 @@ fn is_strict(state: &State, app: &App) -> bool {
     app.is_named || !state.keeps_old(Behaviour::AppGuards)
 }
 
+/// Whether a release of the app, other than a removal, has succeeded.
+pub(crate) fn has_worked(state: &State, namespace: &Namespace, app: &str) -> bool {
+    state.releases_of(namespace, app).any(|release| release.status == ReleaseStatus::Successful && !release.is_removal())
+}
+
 /// Reviews a release of `app`.
 ///
 /// # Errors
@@ -151,10 +184,10 @@ pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) 
     let declared = intent.inventory().map(|owner| AppSource { inventory: owner.to_owned(), ..AppSource::default() });
     let mut objections = Vec::new();
     if let Some(given) = &consent.source {
-        objections.extend(ownership::change_source(state, &mut app, declared.as_ref().unwrap_or(given)));
+        objections.extend(source::change(state, &mut app, declared.as_ref().unwrap_or(given), intent, consent));
     }
     objections.extend(ownership::conflicts(state, &app, intent));
-    objections.extend(data::of_predecessors(state, &app, intent, consent));
+    objections.extend(predecessors::objections(state, &app, intent, consent));
     objections.extend(data::written_twice(state, &app, intent));
     let mut warnings = BTreeSet::new();
     for loss in data::left_behind(state, &mut app, intent) {
@@ -167,7 +200,7 @@ pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) 
 
     let mut refusals = BTreeSet::new();
     let mut ways = BTreeSet::new();
-    for Objection { text, permit, is_silent } in objections {
+    for Objection { text, permit, gravity } in objections {
         let (name, given, flag, key) = match &permit {
             Permit::TakeOver(name) => (name, &consent.take_over, "-take-over", TAKE_OVER_KEY),
             Permit::Leave(name) => (name, &consent.leave, "-leave", LEAVE_KEY),
@@ -176,7 +209,7 @@ pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) 
         if given.contains(name) || stated.any(|word| word == name) {
             continue;
         }
-        if given.iter().any(|word| word == "*") || !(is_silent || is_strict(state, &app)) {
+        if given.iter().any(|word| word == "*") || !gravity.refuses(state, &app) {
             warnings.insert(text);
             continue;
         }

@@ -1,10 +1,9 @@
-//! What a release would take from other apps and sources. Sharing that exists goes on. Host names are guarded when a job is registered.
+//! What a release would take from other apps. Sharing that exists goes on. Host names are guarded when a job is registered.
 
-use super::{Intent, Objection, Permit, current, data::is_written};
+use super::{Gravity, Intent, Objection, Permit, current, data::is_written};
 use floe_model::{
-    Job, JobStatus,
+    Job, TaskGroup,
     app::{mounts, pinned_node},
-    container::compose::is_compose,
     data_volume::DataVolume,
     declared::owner_of,
     host_network,
@@ -13,10 +12,9 @@ use floe_model::{
     release::ReleaseAction,
     service::routes::services,
 };
-use floe_state::{
-    State,
-    apps::{App, AppSource},
-};
+use floe_scheduler::feasibility_filter;
+use floe_state::{State, apps::App};
+use std::collections::BTreeSet;
 
 /// Checks that a named app can have its namespace to itself.
 ///
@@ -40,60 +38,62 @@ pub fn check_new_app(state: &State, app: &App, take_over: &[String]) -> Result<(
     }
 }
 
-/// Gives the app its new source, and objects if it had another.
-pub(super) fn change_source(state: &State, app: &mut App, new: &AppSource) -> Option<Objection> {
-    let old = std::mem::replace(&mut app.source, new.clone());
-    if old.is_same(new) != Some(false) {
-        if new.repository.is_empty() {
-            app.source.repository = old.repository;
-        }
-        if new.root.is_empty() {
-            app.source.root = old.root;
-        }
-        return None;
-    }
-    let members = state.members(app);
-    // Inventories settle their differences job by job.
-    let is_running = members.iter().any(|job| !job.stop && job.status != JobStatus::Dead);
-    if old == AppSource::default() || (!new.inventory.is_empty() && (!old.inventory.is_empty() || !is_running)) {
-        return None;
-    }
-    let is_project = members.iter().flat_map(|job| &job.task_groups).any(is_compose);
-    let is_fork = !old.root.is_empty() && old.root == new.root;
-    let advice = if is_project { "x-floe.app or -app" } else { "app = \"NAME\"" };
-    let first = if old.inventory.is_empty() { "" } else { "change it there, or " };
-    Some(Objection {
-        text: format!("it is deployed from another source, the {old}; {first}if this is a second app, give it another name with {advice}"),
-        permit: Permit::TakeOver(app.name.clone()),
-        is_silent: old.inventory.is_empty() && is_project && !is_fork,
-    })
+fn ports_of_group(group: &TaskGroup) -> impl Iterator<Item = &Port> {
+    group.networks.iter().flat_map(|network| network.ports()).filter(|port| port.value > 0 && !port.ignore_collision)
 }
 
 fn static_ports(job: &Job) -> impl Iterator<Item = &Port> {
-    let all = job.task_groups.iter().flat_map(|group| &group.networks).flat_map(|network| network.ports());
-    all.filter(|port| port.value > 0 && !port.ignore_collision)
+    job.task_groups.iter().flat_map(ports_of_group)
+}
+
+fn is_same_port(a: &Port, b: &Port) -> bool {
+    let are_default = host_network::is_default(&a.host_network) && host_network::is_default(&b.host_network);
+    a.value == b.value && (are_default || a.host_network == b.host_network)
 }
 
 fn has_port(job: &Job, port: &Port) -> bool {
-    static_ports(job).any(|own| {
-        let are_default = host_network::is_default(&own.host_network) && host_network::is_default(&port.host_network);
-        own.value == port.value && (are_default || own.host_network == port.host_network)
+    static_ports(job).any(|own| is_same_port(own, port))
+}
+
+fn groups_with_port<'j>(job: &'j Job, port: &Port) -> impl Iterator<Item = &'j TaskGroup> {
+    job.task_groups.iter().filter(|group| ports_of_group(group).any(|own| is_same_port(own, port)))
+}
+
+/// Whether both jobs could get the port on one node. A node that is down or ineligible counts, because it can return.
+fn compete_for_port(state: &State, a: &Job, b: &Job, port: &Port) -> bool {
+    groups_with_port(a, port).any(|first| {
+        groups_with_port(b, port).any(|second| {
+            let (mut fits_first, mut fits_second) = (feasibility_filter(a, first), feasibility_filter(b, second));
+            state.nodes().any(|node| fits_first(node) && fits_second(node))
+        })
     })
 }
 
-fn may_share_node(a: &Job, b: &Job) -> bool {
+/// Pools and constraints do not keep two jobs off one volume, because a node's volume may be storage that other nodes mount too.
+fn may_share_volumes(a: &Job, b: &Job) -> bool {
     pinned_node(a).zip(pinned_node(b)).is_none_or(|(a, b)| a == b)
+}
+
+/// Whether the service's callers would reach different data by chance, as when two apps each call their database `db`. Blue and green
+/// have no data behind the name, or the same.
+fn splits_data(a: &Job, b: &Job, service: &str) -> bool {
+    volumes_behind(a, service) != volumes_behind(b, service)
+}
+
+fn volumes_behind(job: &Job, service: &str) -> BTreeSet<(String, bool)> {
+    let served = mounts(job).into_iter().filter(|mount| !mount.has_files && mount.services.iter().any(|name| name == service));
+    served.map(|mount| (mount.volume, mount.is_named)).collect()
 }
 
 /// Checks a job of a stage of `app`.
 ///
 /// # Errors
-/// If it gains a static port of the original, which it would take as soon as that stops.
+/// If it gains a static port of the original on a node that both could get, which it would take as soon as that stops.
 pub fn check_stage_ports(state: &State, app: &str, job: &Job) -> Result<(), String> {
     let stored = state.job(&job.key()).filter(|stored| !stored.stop);
     for port in static_ports(job).filter(|port| !job.stop && !stored.is_some_and(|stored| has_port(stored, port))) {
         let is_original = |other: &Job| (other.id == job.id || other.app() == Some(app)) && state.stage_of(&other.namespace).is_none();
-        if let Some(other) = state.jobs().find(|other| has_port(other, port) && may_share_node(other, job) && is_original(other)) {
+        if let Some(other) = state.jobs().find(|other| is_original(other) && compete_for_port(state, other, job, port)) {
             return Err(format!(
                 "the stage would take port {} from job {:?} in namespace {:?}: make the port a variable, and set it in STAGE.vars.json or \
                  .env.STAGE",
@@ -156,21 +156,25 @@ pub(super) fn conflicts(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Ob
         let is_removed = latest.is_some_and(|release| release.is_removal());
         jobs.retain(|job| is_listed(job) || (is_removed && job.is_migration()));
         for (job, resource) in &wanted {
+            let mut gravity = Gravity::known(other.is_named);
             let taken = match resource {
                 Resource::Service(name) => {
                     let stays = |own: &Job| !own.stop && (!has_same_author || intent.kept.contains(&own.id));
-                    let is_taken = is_neighbour && jobs.iter().any(|own| stays(own) && services(own).any(|service| service.name == *name));
-                    is_taken.then(|| format!("service {name:?}"))
+                    let providers: Vec<_> =
+                        jobs.iter().filter(|own| stays(own) && services(own).any(|service| service.name == *name)).collect();
+                    let is_fault = other.is_named || providers.iter().any(|own| splits_data(own, job, name));
+                    gravity = if is_fault { Gravity::Fault } else { Gravity::Guess };
+                    (is_neighbour && !providers.is_empty()).then(|| format!("service {name:?}"))
                 }
                 _ if has_same_author => None,
                 Resource::Job => (is_neighbour && jobs.iter().any(|own| own.id == job.id)).then(|| format!("job {:?}", job.id)),
                 Resource::Port(port) => {
-                    jobs.iter().any(|own| has_port(own, port) && may_share_node(own, job)).then(|| format!("port {}", port.value))
+                    jobs.iter().any(|own| compete_for_port(state, own, job, port)).then(|| format!("port {}", port.value))
                 }
                 Resource::Volume(mount) if is_neighbour || !mount.is_named => {
                     let mut data = current(state, other).data.into_iter().map(|used| used.mount).filter(|old| old.has_volume_of(mount));
                     let is_taken = data.any(|old| match jobs.iter().find(|own| own.id == old.job) {
-                        Some(own) => may_share_node(own, job),
+                        Some(own) => may_share_volumes(own, job),
                         None => is_written(state, &other.namespace, &old),
                     });
                     is_taken.then(|| format!("volume {:?}", mount.volume))
@@ -186,7 +190,7 @@ pub(super) fn conflicts(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Ob
             found.push(Objection {
                 text: format!("{taken} belongs to app {:?}{rest}", other.name),
                 permit: Permit::TakeOver(other.name.clone()),
-                is_silent: other.is_named || matches!(resource, Resource::Service(_)),
+                gravity,
             });
         }
     }

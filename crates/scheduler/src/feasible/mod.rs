@@ -44,6 +44,13 @@ pub fn constraint_filter(job: &Job) -> impl Fn(&Node) -> bool {
     move |node: &Node| shared.iter().all(|c| c.holds(node)) && groups.iter().any(|list| list.iter().all(|c| c.holds(node)))
 }
 
+/// Returns a test of whether the group of a canonical job could be placed on a node, whatever that node's status and free capacity are.
+pub fn feasibility_filter<'a>(job: &'a Job, group: &'a TaskGroup) -> impl FnMut(&Node) -> bool + 'a {
+    let mut cache = FeasibilityCache::new(0);
+    let requirements = Requirements::new(job, group, &mut cache);
+    move |node: &Node| is_in_datacenter_and_pool(job, node) && requirements.filter_reason(node, None, &mut cache).is_none()
+}
+
 /// Whether `job` may use nodes of this datacenter.
 pub(crate) fn covers_datacenter(job: &Job, datacenter: &str) -> bool {
     job.datacenters.is_empty() || job.datacenters.iter().any(|pattern| floe_model::matches_glob(pattern, datacenter))

@@ -1,6 +1,7 @@
 //! Releases, with the real state, scheduler and leader logic.
 
 mod apps;
+mod review;
 
 use crate::{
     failed_updates::at_cluster_version,
@@ -10,7 +11,8 @@ use crate::{
 use floe_control::releases::{self, Deploy, KEPT_RECORDS, KEPT_SPECS};
 use floe_model::{
     AllocClientStatus::{self, Complete, Failed, Running},
-    Job, JobType, NodeStatus,
+    Job, JobType, NodeStatus, TaskState,
+    alloc::{AllocUpdate, TaskPhase},
     canonical::canonicalize,
     job::PeriodicConfig,
     release::{JobRelease, Release, ReleaseStatus as Status, StepStatus, dependencies_first},

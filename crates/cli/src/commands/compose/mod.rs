@@ -97,7 +97,8 @@ pub(super) async fn prepare(
     // Images are looked up in a namespace, so a new one is created on the strength of the draft. A plan borrows another.
     let mut lookup = client.clone();
     if (stage.is_some() || project.app.is_some()) && !scope::namespace_exists(client).await? {
-        let jobs = parse(&project.convert(Options::RELEASE, Some(&target.name), &facts)?, project, stage)?;
+        let mut jobs = parse(&project.convert(Options::RELEASE, Some(&target.name), &facts)?, project, stage)?;
+        jobs.iter_mut().for_each(|job| target.set_pool(job));
         scope::prepare(global, client, &ReleaseRequest { app: app.clone(), jobs, ..Default::default() }, query, args.dry_run).await?;
         if args.dry_run {
             lookup = client.in_namespace(if stage.is_some() { &app } else { floe_model::ids::DEFAULT_NAMESPACE });

@@ -97,7 +97,7 @@ fn no_deploy_or_rollback_leaves_the_data_unasked() {
 }
 
 #[test]
-fn a_renamed_directory_starts_no_empty_database() {
+fn a_renamed_directory_gets_a_warning_and_after_a_removal_a_refusal() {
     check(": wiki.deploy wiki.rename-directory! wiki.remove wiki.rename-directory! wiki.repeat");
 }
 

@@ -91,6 +91,12 @@ impl Subject {
             }
             _ => return self.operate(cluster, action),
         }
+        // The directory names such a project, so beside the running one it is a second app, which the subject does not follow.
+        if action == "rename-directory" && new.is_compose && !new.is_named && !cluster.databases(&self.project).is_empty() {
+            let plan = cluster.sh(&new, "floe deploy -prune -dry-run");
+            assert!(plan.stderr.contains("without volume"), "a project would start empty without a warning: {plan:#?}");
+            return None;
+        }
         let mut outcome = cluster.sh(&new, "floe deploy -prune");
         if action == "upgrade"
             && let Some((_, flags)) =

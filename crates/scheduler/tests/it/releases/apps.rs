@@ -3,12 +3,7 @@
 use super::*;
 use crate::support::node;
 use floe_control::apps::{self, Consent, Intent, health::BREAKING_PROBLEMS};
-use floe_model::{
-    TaskState,
-    alloc::{AllocDeploymentStatus, AllocUpdate, TaskPhase},
-    data_volume::LOCAL_ATTRIBUTE,
-    problem::Problem,
-};
+use floe_model::{alloc::AllocDeploymentStatus, data_volume::LOCAL_ATTRIBUTE, problem::Problem};
 use floe_problems::Kind;
 use floe_state::{
     apps::{App, AppChange},

@@ -81,12 +81,18 @@ impl Submitted {
     /// `stage` is for a namespace that has yet to become one.
     fn review(&self, ctx: &Ctx, state: &State, stage: Option<&str>) -> Result<Review, Failure> {
         let mut jobs = self.deploy.jobs.clone();
+        // Which nodes a job can get depends on its pool. A new stage takes the default of its app's namespace.
+        let of_app = || state.namespace(&state.named_app(&self.deploy.app.as_str().into())?.namespace);
+        if let Some(namespace) = state.namespace(&self.deploy.namespace).or_else(of_app) {
+            jobs.iter_mut().filter(|job| job.node_pool.is_empty()).for_each(|job| namespace.default_pool().clone_into(&mut job.node_pool));
+        }
         jobs.iter_mut().for_each(canonicalize);
         let intent = Intent {
             jobs: jobs.iter().collect(),
             stopped: self.deploy.removed.clone(),
             dropped: self.dropped.clone(),
             kept: &self.request.keep,
+            commit: &self.request.commit,
         };
         let stated = |name| label(ctx.query.get(name).unwrap_or_default());
         let source = AppSource { repository: stated("repository"), root: stated("root"), ..AppSource::default() };

@@ -1,0 +1,74 @@
+//! Whether a release comes from another repository or inventory than its app.
+
+use super::{Consent, Gravity, Intent, Objection, Permit};
+use floe_model::{JobStatus, container::compose::is_compose};
+use floe_state::{
+    State,
+    apps::{App, AppSource},
+};
+
+/// Gives the app its new source, and objects if it had another.
+pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Intent<'_>, consent: &Consent) -> Option<Objection> {
+    let old = std::mem::replace(&mut app.source, new.clone());
+    if old.is_same(new) != Some(false) {
+        if new.repository.is_empty() {
+            app.source.repository = old.repository;
+        }
+        if new.root.is_empty() {
+            app.source.root = old.root;
+        }
+        return None;
+    }
+    let members = state.members(app);
+    // Inventories settle their differences job by job.
+    let is_running = members.iter().any(|job| !job.stop && job.status != JobStatus::Dead);
+    if old == AppSource::default() || (!new.inventory.is_empty() && (!old.inventory.is_empty() || !is_running)) {
+        return None;
+    }
+    let is_project = members.iter().flat_map(|job| &job.task_groups).any(is_compose);
+    let advice = if is_project { "x-floe.app or -app" } else { "app = \"NAME\"" };
+    let first = if old.inventory.is_empty() { "" } else { "change it there, or " };
+    let text = format!("it is deployed from another source, the {old}; {first}if this is a second app, give it another name with {advice}");
+    let gravity = if is_mirror(&old, new) || is_shallow_copy(state, app, &old, intent) {
+        // The original must not become the stranger when it deploys next.
+        if !consent.take_over.contains(&app.name) {
+            app.source = old;
+        }
+        Gravity::Guess
+    } else {
+        Gravity::known(old.inventory.is_empty() && is_project && is_unrelated(&old, new))
+    };
+    Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), gravity })
+}
+
+/// Whether both have one first commit; `None` if one lacks it, as a shallow clone does.
+fn has_same_root(a: &AppSource, b: &AppSource) -> Option<bool> {
+    (!a.root.is_empty() && !b.root.is_empty()).then_some(a.root == b.root)
+}
+
+/// A mirror keeps the original's path below a prefix, as `mirrors/acme/shop` does.
+fn is_mirror(a: &AppSource, b: &AppSource) -> bool {
+    has_same_root(a, b) != Some(false) && (is_below(a, b) || is_below(b, a))
+}
+
+fn is_below(mirror: &AppSource, original: &AppSource) -> bool {
+    mirror.repository.strip_suffix(&original.repository).is_some_and(|prefix| prefix.ends_with('/'))
+}
+
+/// A clone that cannot show its first commit has the app's history all the same if it deploys the commit of one of its releases.
+fn is_shallow_copy(state: &State, app: &App, old: &AppSource, intent: &Intent<'_>) -> bool {
+    let commit = hash(intent.commit);
+    let is_released = !commit.is_empty() && state.releases_of(&app.namespace, &app.name).any(|release| hash(&release.commit) == commit);
+    is_released && old.inventory.is_empty() && has_same_root(old, &app.source).is_none()
+}
+
+/// A commit without the suffix that marks uncommitted changes.
+fn hash(commit: &str) -> &str {
+    commit.split_once('-').map_or(commit, |(hash, _)| hash)
+}
+
+/// Two repositories whose Compose projects only happen to have one name, such as that of a directory `deploy`. A fork has the original's
+/// first commit, and usually its name.
+fn is_unrelated(a: &AppSource, b: &AppSource) -> bool {
+    !has_same_root(a, b).unwrap_or_else(|| a.repository.rsplit('/').next() == b.repository.rsplit('/').next())
+}
