@@ -108,6 +108,10 @@ behaviours! {
         "An unnamed app's migration does not run again when its database gets another volume.";
     VolumeOfApp "volume-of-app": Cluster since 16 =>
         "A job of an unnamed app that gains a named volume does not go to the node on which another of the app's jobs has it.";
+    DelayedRestarts "delayed-restarts": Cluster since 17 except 15 =>
+        "A task whose `restart` block has `mode = \"delay\"` may crash until its deployment's deadline before the release fails.";
+    NewServiceOrder "new-service-order": Cluster since 17 except 15 =>
+        "A new service without `depends_on` starts before the migration in every release, not only until the app's first successful one.";
 
     TaskDefaults "task-defaults": Job since 14 => "Tasks have floe's earlier defaults in place of those of Nomad and Docker.";
     PurgedRuns "purged-runs": Job since 16 => "Purging a periodic or parameterized job leaves its runs running.";
@@ -179,6 +183,6 @@ mod tests {
     fn only_earlier_versions_without_an_exception_are_old() {
         let versions = [0, 14, 15, 16, 17];
         assert_eq!(versions.map(|version| Behaviour::AppGuards.is_old_at(version)), [false, true, true, false, false]);
-        assert_eq!(versions.map(|version| Behaviour::AdviceByCluster.is_old_at(version)), [false, false, true, false, false]);
+        assert_eq!(versions.map(|version| Behaviour::NewServiceOrder.is_old_at(version)), [false, true, false, true, false]);
     }
 }

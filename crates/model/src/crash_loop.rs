@@ -37,11 +37,13 @@ pub fn is_crash_loop(observer: Observer<'_>, crashes: u64) -> bool {
 /// `None` if the job asks for retries that only its deployment's deadlines should end.
 fn release_limit(job: &Job, group: &TaskGroup, task: &Task) -> Option<u64> {
     let restart = task.restart_policy.clone().unwrap_or_default();
-    if restart.mode == Some(RestartMode::Delay) {
+    let is_delayed = restart.mode == Some(RestartMode::Delay);
+    if is_delayed && is_compose(group) {
         // Compose's `restart: always` says nothing about how a service starts.
-        return is_compose(group).then_some(WHILE_WAITING);
+        return Some(WHILE_WAITING);
     }
-    let is_stated = !is_compose(group) && group.reschedule_policy != default_reschedule(job.job_type);
+    // A task with delayed restarts never fails, so it is never rescheduled.
+    let is_stated = !is_delayed && !is_compose(group) && group.reschedule_policy != default_reschedule(job.job_type);
     if is_stated && group.reschedule_policy.as_ref().is_some_and(|policy| policy.unlimited == Some(true) || policy.attempts > Some(0)) {
         return None;
     }

@@ -4,8 +4,8 @@
 //! backups --> the jobs that migrations depend on --> migrations --> all other jobs, in one entry
 //! ```
 //!
-//! A job is registered only when its turn has come, so a failed migration leaves nothing that waits to be started. A new service
-//! that needs no migration starts at once.
+//! A job is registered only when its turn has come, so a failed migration leaves nothing that waits to be started. Until the app has
+//! worked, a new service that needs no migration starts at once.
 
 mod history;
 mod order;

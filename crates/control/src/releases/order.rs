@@ -2,6 +2,7 @@
 
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobId,
+    behaviour::Behaviour,
     release::{Release, ReleaseAction, ReleaseJob, StepStatus},
     service::ingress::claimed_hostnames,
     stage::written_volumes,
@@ -87,7 +88,10 @@ impl Order<'_> {
             return true;
         }
         let migrations = || unfinished().filter(|other| other.is_migration());
-        if self.is_new_service(job) && !unfinished().any(|other| self.needs(job, other) && !self.is_new_service(other)) {
+        if self.starts_new_services_early()
+            && self.is_new_service(job)
+            && !unfinished().any(|other| self.needs(job, other) && !self.is_new_service(other))
+        {
             return true;
         }
         let is_prerequisite = migrations().any(|migration| self.needs(migration, job));
@@ -96,6 +100,12 @@ impl Order<'_> {
             (true, true) => !self.can_run_on_registered_jobs(migration),
             (_, waits) => is_prerequisite && !waits,
         })
+    }
+
+    /// A first release may have a migration that waits for its database without `depends_on`. Once the app has worked, the database runs,
+    /// and a new service would see the old schema.
+    fn starts_new_services_early(&self) -> bool {
+        self.state.keeps_old(Behaviour::NewServiceOrder) || !crate::apps::has_worked(self.state, &self.release.namespace, &self.release.app)
     }
 
     /// Whether the job is a service that can start without changing anything that works. A migration may be waiting for it in a loop of

@@ -101,7 +101,12 @@ fn finish(w: &mut World) -> Status {
 }
 
 fn released(versions: &[&str]) -> World {
-    let mut w = World::with_nodes(3).upgraded();
+    released_in(floe_state::command::CLUSTER_VERSION, versions)
+}
+
+/// Like [`released`], in a cluster that was created at a cluster version, and upgraded.
+fn released_in(created_at: u32, versions: &[&str]) -> World {
+    let mut w = at_cluster_version(3, created_at).upgraded();
     for version in versions {
         deploy(&mut w, version).unwrap();
         assert_eq!(finish(&mut w), Status::Successful, "{:?}", latest(&w).description);
@@ -346,8 +351,42 @@ fn with_worker(version: &str) -> Deploy {
 }
 
 #[test]
+fn a_new_service_waits_for_the_migration_once_the_app_has_worked() {
+    for (created_at, history, starts_early) in
+        [(17, &[][..], true), (15, &[], true), (17, &["1"], false), (15, &["1"], false), (16, &["1"], true), (14, &["1"], true)]
+    {
+        let mut w = released_in(created_at, history);
+        start(&mut w, &with_worker("2")).unwrap();
+        assert_eq!(w.state.job(&key("worker")).is_some(), starts_early, "{created_at} {history:?}");
+        report(&mut w, true);
+        migrate(&mut w, Failed);
+        assert_eq!((finish(&mut w), w.state.job(&key("worker")).is_some()), (Status::Failed, starts_early), "{created_at} {history:?}");
+    }
+}
+
+#[test]
+fn delayed_restarts_fail_the_release_once_their_attempts_are_used_up() {
+    for (created_at, crashes, expected) in
+        [(17, 3, Status::Running), (17, 4, Status::Failed), (15, 4, Status::Failed), (16, 4, Status::Running), (14, 4, Status::Running)]
+    {
+        let mut w = released_in(created_at, &["1"]);
+        let policies = json!({"RestartPolicy": {"Attempts": 3, "Mode": "delay"}, "ReschedulePolicy": {"Attempts": 5, "Unlimited": false}});
+        start(&mut w, &request(vec![with_group_fields(&with_new_env(&job("db", JobType::Service, 1), "2"), policies)])).unwrap();
+        tick(&mut w);
+        let alloc = w.live_allocs("db").into_iter().find(|alloc| alloc.job.as_ref().unwrap().version == 1).unwrap();
+        let task = TaskState { state: TaskPhase::Pending, started_at: w.now, restarts: crashes, ..TaskState::default() };
+        let (id, node_id, task_states) = (alloc.id.clone(), alloc.node_id.clone(), [("task".to_owned(), task)].into());
+        let update = AllocUpdate { id, node_id, client_status: Running, task_states, ..AllocUpdate::default() };
+        w.run(Command::UpdateAllocs { updates: vec![update] });
+        w.advance_clock(30);
+        settle(&mut w);
+        assert_eq!(latest(&w).status, expected, "{created_at} {crashes}");
+    }
+}
+
+#[test]
 fn only_a_new_service_starts_beside_the_migration() {
-    let mut w = released(&["1"]);
+    let mut w = released_in(16, &["1"]);
     for version in ["2", "3"] {
         start(&mut w, &with_worker(version)).unwrap();
         assert_eq!(version_of(w.state.job(&key("worker")).unwrap()), "2");
@@ -359,7 +398,7 @@ fn only_a_new_service_starts_beside_the_migration() {
 #[test]
 fn service_that_fails_beside_the_migration_gets_one_more_try() {
     for (failures, expected) in [(1, Status::Successful), (2, Status::Failed)] {
-        let mut w = released(&["1"]);
+        let mut w = released_in(16, &["1"]);
         start(&mut w, &with_worker("2")).unwrap();
         for _ in 0..failures {
             w.live_allocs("worker").iter().for_each(|alloc| w.report_alloc(alloc, Running, Some(false)));
