@@ -2,7 +2,7 @@
 
 use crate::{
     Conversion, Error, Input,
-    dotenv::Environment,
+    dotenv::{Environment, Layers},
     imports,
     node::{Node, Text, Value, child_path},
     yaml::Plain,
@@ -30,11 +30,14 @@ pub(crate) fn load(
     let inputs = plain.iter().zip(0..).map(|(plain, id)| DocumentInput::new(SourceId::new(id), DocumentOrigin::new("", ""), &*plain.text));
     let project = LoadedProject::load(inputs).map_err(|error| Error::new(&file_names, error.to_string()))?;
 
-    let merged = merge_project(&project, Some(&project.interpolate(environment)));
+    let interpolation = project.interpolate(&Layers { first: environment, second: environment, budget: &out.budget });
+    out.budget.check(&file_names)?;
+    let merged = merge_project(&project, Some(&interpolation));
     out.project = name(merged.project().and_then(|merged| merged.value(&["name"])?.as_scalar()).map(|name| name.value()))?;
     environment.set("COMPOSE_PROJECT_NAME", Text::plain(&out.project));
 
-    let interpolation = project.interpolate(environment);
+    let interpolation = project.interpolate(&Layers { first: environment, second: environment, budget: &out.budget });
+    out.budget.check(&file_names)?;
     for (plain, document) in plain.iter().zip(project.documents()) {
         let interpolated = interpolation.document(document.source_id()).map(|values| values.diagnostics()).unwrap_or_default();
         for diagnostic in document.syntax_diagnostics().iter().chain(interpolated) {

@@ -1,6 +1,11 @@
 //! Reads `.env` and `env_file` files in Compose's dialect, which has interpolation and quoted values of several lines.
 
-use crate::{Conversion, Error, Source, node::Text, secret};
+use crate::{
+    Conversion, Error, Source,
+    budget::{Budget, ENTRY_BYTES},
+    node::Text,
+    secret,
+};
 use compose_lens::{
     diagnostic::Severity,
     interpolation::{EnvironmentProvider, EnvironmentValue, InterpolationInput, interpolate},
@@ -12,19 +17,26 @@ use std::collections::BTreeMap;
 #[derive(Clone, Default)]
 pub(crate) struct Environment(pub(crate) BTreeMap<String, Text>);
 
-impl EnvironmentProvider for Environment {
-    fn get(&self, name: &str) -> Option<EnvironmentValue> {
-        let text = self.0.get(name)?;
-        Some(if text.is_secret { EnvironmentValue::sensitive(&text.value) } else { EnvironmentValue::plain(&text.value) })
-    }
+/// Looks in one environment, then in another, and counts each value that it hands out.
+pub(crate) struct Layers<'a> {
+    pub(crate) first: &'a Environment,
+    pub(crate) second: &'a Environment,
+    pub(crate) budget: &'a Budget,
 }
-
-/// Looks in the first environment, then in the second.
-struct Layers<'a>(&'a Environment, &'a Environment);
 
 impl EnvironmentProvider for Layers<'_> {
     fn get(&self, name: &str) -> Option<EnvironmentValue> {
-        self.0.get(name).or_else(|| self.1.get(name))
+        let text = self.first.0.get(name).or_else(|| self.second.0.get(name))?;
+        // A lookup cannot fail, so the caller checks the budget before it uses the result.
+        let value = if self.budget.take(text.value.len()) { text.value.as_str() } else { "" };
+        Some(if text.is_secret { EnvironmentValue::sensitive(value) } else { EnvironmentValue::plain(value) })
+    }
+}
+
+impl Layers<'_> {
+    /// Interpolates a value whose errors are reported elsewhere.
+    pub(crate) fn preview(&self, template: &str) -> String {
+        expand(template, self, "").map_or_else(|_| template.to_owned(), |(text, _)| text.value)
     }
 }
 
@@ -35,20 +47,23 @@ impl Environment {
     }
 
     /// Sets a variable to its value in `outer`, if it has one.
-    pub(crate) fn inherit(&mut self, name: &str, outer: &Environment) {
+    pub(crate) fn inherit(&mut self, name: &str, outer: &Environment, budget: &Budget, place: &str) -> Result<(), Error> {
         if let Some(text) = outer.0.get(name) {
+            budget.spend(text.value.len(), place)?;
             self.set(name, text.clone());
         }
+        Ok(())
     }
 
-    /// Interpolates a value whose errors are reported elsewhere.
-    pub(crate) fn preview(&self, template: &str) -> String {
-        expand(template, &Layers(self, self), "", &mut Conversion::default()).map_or_else(|_| template.to_owned(), |text| text.value)
+    /// What a copy costs of the [`Budget`].
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.iter().map(|(name, text)| ENTRY_BYTES + name.len() + text.value.len()).sum()
     }
 
     /// Adds the variables of a file. References are looked up in `outer`, then among those set so far.
     pub(crate) fn read(&mut self, source: &Source, outer: &Environment, is_raw: bool, out: &mut Conversion) -> Result<(), Error> {
         let Some(overrides) = &source.overrides else { return self.read_lines(source, outer, is_raw, out) };
+        out.budget.spend(self.bytes() + outer.bytes(), &source.name)?;
         let mut original = self.clone();
         original.read_lines(source, outer, is_raw, &mut Conversion::default())?;
         let mut changed = original.clone();
@@ -62,6 +77,7 @@ impl Environment {
     }
 
     fn read_lines(&mut self, source: &Source, outer: &Environment, is_raw: bool, out: &mut Conversion) -> Result<(), Error> {
+        out.budget.spend(source.text.len() + ENTRY_BYTES * source.text.lines().count(), &source.name)?;
         let text = source.text.replace("\r\n", "\n").replace('\r', "\n");
         let mut lines = text.lines().zip(1..);
         while let Some((line, number)) = lines.next() {
@@ -75,11 +91,15 @@ impl Environment {
                 return Err(Error::new(place, "expected NAME=VALUE"));
             }
             match value {
-                None => self.inherit(name, outer),
+                None => self.inherit(name, outer, &out.budget, &place)?,
                 Some(value) if is_raw => self.set(name, Text::plain(value)),
                 Some(value) => {
                     let template = template(value, lines.by_ref().map(|(line, _)| line)).map_err(|reason| Error::new(&place, reason))?;
-                    let text = expand(&template, &Layers(outer, self), &place, out)?;
+                    let (text, has_unset) = expand(&template, &Layers { first: outer, second: self, budget: &out.budget }, &place)?;
+                    if has_unset {
+                        // The library's message has the variable's name, which may be the rest of a password after its `$`.
+                        out.note(&place, "it refers to a variable that is not set; to keep a $, put the value in single quotes");
+                    }
                     self.set(name, text);
                 }
             }
@@ -129,19 +149,17 @@ fn template<'a>(value: &'a str, mut more: impl Iterator<Item = &'a str>) -> Resu
     }
 }
 
-fn expand(template: &str, variables: &Layers<'_>, place: &str, out: &mut Conversion) -> Result<Text, Error> {
+/// Interpolates a value. Also returns whether it refers to a variable that is not set.
+fn expand(template: &str, variables: &Layers<'_>, place: &str) -> Result<(Text, bool), Error> {
     let span = SourceSpan::new(SourceId::new(0), 0, 0).expect("invariant: an empty span is valid");
     let result = interpolate(InterpolationInput::new(template, span), variables);
-    for diagnostic in result.diagnostics() {
-        if diagnostic.severity() == Severity::Error {
-            return Err(Error::new(place, diagnostic.message()));
-        }
-        // The library's message has the variable's name, which may be the rest of a password after its `$`.
-        out.note(place, "it refers to a variable that is not set; to keep a $, put the value in single quotes");
+    variables.budget.check(place)?;
+    if let Some(error) = result.diagnostics().iter().find(|diagnostic| diagnostic.severity() == Severity::Error) {
+        return Err(Error::new(place, error.message()));
     }
     // Each line could double the previous one.
     if result.resolved().len() > crate::MAX_FILE_BYTES {
         return Err(Error::new(place, format!("the value has more than {} bytes", crate::MAX_FILE_BYTES)));
     }
-    Ok(Text { value: result.resolved().to_owned(), is_secret: result.is_sensitive() })
+    Ok((Text { value: result.resolved().to_owned(), is_secret: result.is_sensitive() }, !result.diagnostics().is_empty()))
 }

@@ -2,11 +2,13 @@
 
 use crate::{
     Conversion, Entry, Error, Files, Input, MAX_FILE_BYTES, Source,
+    budget::{ENTRY_BYTES, MAX_SERVICES},
     directories::normalize,
-    dotenv::Environment,
+    dotenv::{Environment, Layers},
     yaml::{self, Entries, Value},
 };
 use serde_saphyr::Tagged;
+use std::collections::BTreeSet;
 
 /// In an `env_file` of an included project, the suffix of the variables that only that project has.
 pub(crate) const SUFFIX_KEY: &str = "x-floe-suffix";
@@ -62,7 +64,12 @@ pub(crate) fn require_env(files: &dyn Files, stage: Option<&str>, name: &str, pl
 pub(crate) fn resolve(input: &Input<'_>, environment: &mut Environment, out: &mut Conversion) -> Result<Vec<Entries>, Error> {
     let mut resolver = Resolver { files: input.files, stage: input.stage, environment, out, documents: Vec::new(), imports: 0 };
     for source in input.documents {
-        yaml::parse(source)?.into_iter().try_for_each(|document| resolver.add(document, &Scope::default()))?;
+        resolver.parse(source)?.into_iter().try_for_each(|document| resolver.add(document, &Scope::default()))?;
+    }
+    let services = resolver.documents.iter().flatten().filter(|(key, _)| key == "services");
+    let names: BTreeSet<_> = services.flat_map(|(_, services)| services.0.entries()).map(|(name, _)| name).collect();
+    if names.len() > MAX_SERVICES {
+        return Err(Error::new("services", format!("there are {}, and at most {MAX_SERVICES} are read; split the project", names.len())));
     }
     Ok(resolver.documents)
 }
@@ -99,6 +106,21 @@ impl Value {
         Some(entries.remove(entries.iter().position(|(name, _)| name == key)?).1.0)
     }
 
+    fn entries(&self) -> &[(String, Tagged<Self>)] {
+        if let Self::Map(entries) = self { entries } else { &[] }
+    }
+
+    /// What a copy costs of the budget.
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES
+            + match self {
+                Self::Null => 0,
+                Self::Scalar(text) => text.len(),
+                Self::List(items) => items.iter().map(|item| item.0.bytes()).sum(),
+                Self::Map(entries) => entries.iter().map(|(key, value)| key.len() + value.0.bytes()).sum(),
+            }
+    }
+
     fn items(self) -> Vec<Self> {
         match self {
             Self::List(items) => items.into_iter().map(|item| item.0).collect(),
@@ -131,6 +153,11 @@ impl Value {
 }
 
 impl Resolver<'_> {
+    fn parse(&self, source: &Source) -> Result<Vec<Entries>, Error> {
+        self.out.budget.spend(source.text.len(), &source.name)?;
+        yaml::parse(source)
+    }
+
     fn add(&mut self, document: Entries, scope: &Scope) -> Result<(), Error> {
         let mut document = Value::Map(document);
         document.take("include").into_iter().flat_map(Value::items).try_for_each(|entry| self.include(entry, scope))?;
@@ -138,17 +165,19 @@ impl Resolver<'_> {
         if let Value::Map(entries) = &services {
             entries.iter().try_for_each(|(name, service)| self.add_bases(name, service.0.clone(), &services, scope))?;
         }
-        self.push(document, scope);
-        Ok(())
+        self.push(document, scope)
     }
 
-    fn visible(&self, scope: &Scope) -> Environment {
-        Environment(scope.variables.0.clone().into_iter().chain(self.environment.0.clone()).collect())
+    fn visible<'s>(&'s self, scope: &'s Scope) -> Layers<'s> {
+        Layers { first: self.environment, second: &scope.variables, budget: &self.out.budget }
     }
 
     fn text(&self, value: Option<Value>, scope: &Scope, place: &str) -> Result<String, Error> {
         match value {
-            Some(Value::Scalar(text)) => Ok(self.visible(scope).preview(&text)),
+            Some(Value::Scalar(text)) => {
+                let name = self.visible(scope).preview(&text);
+                self.out.budget.check(place).map(|()| name)
+            }
             _ => Err(Error::new(place, "expected a name")),
         }
     }
@@ -187,11 +216,13 @@ impl Resolver<'_> {
         if sources.is_empty() {
             sources.extend(read_env(self.files, self.stage, &format!("{}/.env", scope.directory), place)?);
         }
-        let (visible, mut own) = (self.visible(outer), Environment::default());
+        let visible = Environment(outer.variables.0.clone().into_iter().chain(self.environment.0.clone()).collect());
+        self.out.budget.spend(visible.bytes(), place)?;
+        let mut own = Environment::default();
         sources.iter().try_for_each(|source| own.read(source, &visible, false, self.out))?;
         scope.variables.0.extend(own.0.into_iter().filter(|(name, _)| !visible.0.contains_key(name)));
         for path in paths {
-            let documents = yaml::parse(&require_text(self.files, &path, place)?)?;
+            let documents = self.parse(&require_text(self.files, &path, place)?)?;
             if documents.is_empty() {
                 return Err(Error::new(place, format!("{path} is empty")));
             }
@@ -207,24 +238,23 @@ impl Resolver<'_> {
     fn add_bases(&mut self, name: &str, mut service: Value, siblings: &Value, outer: &Scope) -> Result<(), Error> {
         let Some(mut extends) = service.take("extends") else { return Ok(()) };
         let place = &format!("services.{name}.extends");
-        let (mut scope, mut siblings) = (self.descend(outer, place)?, siblings.clone());
+        let (mut scope, mut imported) = (self.descend(outer, place)?, None);
         if let Some(file) = self.paths(extends.take("file"), outer, place)?.pop() {
-            let documents = yaml::parse(&require_text(self.files, &file, place)?)?;
-            siblings = documents.into_iter().find_map(|document| Value::Map(document).take("services")).unwrap_or(Value::Null);
+            let documents = self.parse(&require_text(self.files, &file, place)?)?;
+            imported = Some(documents.into_iter().find_map(|document| Value::Map(document).take("services")).unwrap_or(Value::Null));
             scope.directory = parent(&file);
         }
         let wanted = self.text(extends.take("service").or(Some(extends)), outer, place)?;
-        let base = siblings
-            .clone()
-            .take(&wanted)
-            .ok_or_else(|| Error::new(place, format!("the service {wanted:?} is not defined in that file")))?;
-        self.add_bases(name, base.clone(), &siblings, &scope)?;
-        self.push(Value::Map(single("services", Value::Map(single(name, base)))), &scope);
-        Ok(())
+        let siblings = imported.as_ref().unwrap_or(siblings);
+        let base = siblings.entries().iter().find(|(name, _)| *name == wanted).map(|(_, base)| base.0.clone());
+        let base = base.ok_or_else(|| Error::new(place, format!("the service {wanted:?} is not defined in that file")))?;
+        self.add_bases(name, base.clone(), siblings, &scope)?;
+        self.push(Value::Map(single("services", Value::Map(single(name, base)))), &scope)
     }
 
     /// Adds a document, with the paths and variables of the project's own scope.
-    fn push(&mut self, mut document: Value, scope: &Scope) {
+    fn push(&mut self, mut document: Value, scope: &Scope) -> Result<(), Error> {
+        self.out.budget.spend(document.bytes() + scope.variables.bytes(), "services")?;
         document.visit("services.*", &mut |service| {
             service.take("extends");
             // A single value is merged like a list of one.
@@ -271,10 +301,11 @@ impl Resolver<'_> {
         if let Value::Map(entries) = document {
             self.documents.push(entries);
         }
+        Ok(())
     }
 }
 
-fn relocate(document: &mut Value, directory: &str, variables: &Environment) {
+fn relocate(document: &mut Value, directory: &str, variables: &Layers<'_>) {
     document.visit("services.*.build", &mut |build| {
         if let Value::Map(entries) = build
             && entries.iter().all(|(key, _)| key != "context")

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod basic;
+mod budget;
 mod build;
 mod directories;
 mod document;
@@ -24,6 +25,7 @@ mod secret;
 mod service;
 mod yaml;
 
+pub use budget::{MAX_PROJECT_BYTES, MAX_SERVICES};
 pub use build::Build;
 pub use directories::FileCopy;
 pub use extension::app_name;
@@ -141,6 +143,7 @@ pub struct Conversion {
     /// The jobs of the services whose profiles are not enabled.
     pub disabled: Vec<String>,
     options: Options,
+    budget: budget::Budget,
     /// The variables that the jobs read.
     pub variables: Vec<Variable>,
     /// The images that must be built and pushed, each after its bases.

@@ -156,6 +156,7 @@ fn add_jobs(project: &Project<'_>, services: Vec<Keys>, out: &mut Conversion) ->
     for (outline, keys) in owners {
         let guests = guests.extract_if(.., |(guest, _)| guest.group == outline.group).collect();
         jobs.entry((!outline.is_one_shot, &outline.job)).or_default().push(service::convert(project, (outline, keys), guests, out)?);
+        out.budget.check("services")?;
     }
     for ((is_service, id), groups) in jobs {
         let text = job_text(id, !is_service, groups, out)?;
@@ -332,6 +333,7 @@ fn contents(declared: Fields, environment: &Environment, out: &mut Conversion) -
         let inline = fields.parse("content", |node| node.text().cloned())?;
         let variable = fields.string("environment")?;
         let text = inline.or(variable.as_ref().and_then(|name| environment.0.get(name).cloned()));
+        out.budget.spend(text.as_ref().map_or(0, |text| text.value.len()), &fields.path)?;
         if let Some(name) = variable.filter(|_| text.is_none() && out.options.is_strict) {
             out.refuse(&fields.path, format!("the variable {name} is not set"));
         }

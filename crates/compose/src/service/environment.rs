@@ -10,6 +10,7 @@ use crate::{
     secret::is_secret_name,
     split_version,
 };
+use std::borrow::Cow;
 
 /// The label of the task's `secret` block.
 pub(super) const SECRET_BLOCK: &str = "compose";
@@ -23,7 +24,7 @@ impl Service<'_> {
         for (name, node) in self.fields.pairs("environment")? {
             if node.is_null() {
                 variables.0.remove(&name);
-                variables.inherit(&name, &self.project.environment);
+                variables.inherit(&name, &self.project.environment, &self.out.budget, &node.path)?;
                 if self.project.input.options.is_strict && is_secret_name(&name) && !variables.0.contains_key(&name) {
                     self.out
                         .note(&node.path, format!("{name} is set neither in .env nor in your environment, so the service runs without it"));
@@ -43,11 +44,12 @@ impl Service<'_> {
     }
 
     fn read_env_file(&mut self, node: Node, variables: &mut Environment) -> Result<(), Error> {
-        let (place, mut outer) = (node.path.clone(), self.project.environment.clone());
+        let (place, mut outer) = (node.path.clone(), Cow::Borrowed(&self.project.environment));
         let (name, is_required, is_raw) = if node.is_map() {
             let mut fields = node.fields()?;
             if let Some(suffix) = fields.string(crate::imports::SUFFIX_KEY)? {
-                outer.0.extend(
+                self.out.budget.spend(outer.bytes(), &place)?;
+                outer.to_mut().0.extend(
                     self.project
                         .environment
                         .0

@@ -69,6 +69,7 @@ impl Service<'_> {
                 let (uid, gid) = (fields.parse("uid", Node::number)?, fields.parse("gid", Node::number)?);
                 let ownership = Ownership { mode: fields.parse("mode", Node::mode)?, uid, gid };
                 self.out.skip_rest(fields);
+                self.out.budget.spend(if let Content::Text(text) = content { text.value.len() } else { 0 }, &place)?;
                 let source = match content {
                     Content::File(path) if key == "configs" => self.file_template(path, &place, &ownership),
                     Content::Text(text) if key == "configs" && !text.is_secret && !secret::has_credentials(&text.value) => {
@@ -101,7 +102,9 @@ impl Service<'_> {
             entry => File::new(path, entry)
                 .ok_or_else(|| format!("expected UTF-8 text of up to {} KiB; mount it under volumes", MAX_MOUNT_BYTES >> 10)),
         });
-        found.map_err(|reason| self.out.refuse(place, format!("{path}: {reason}"))).ok()
+        let file = found.map_err(|reason| self.out.refuse(place, format!("{path}: {reason}"))).ok()?;
+        // The conversion fails after this service, when it checks the budget.
+        self.out.budget.take(file.text.len()).then_some(file)
     }
 
     /// Whether a mounted file becomes a template. In a release only a small secret does, which its variable keeps encrypted.
@@ -153,7 +156,8 @@ impl Service<'_> {
                 entry => files.push(File::new(&path, entry)?),
             }
         }
-        if files.is_empty() || files.iter().map(|file| file.text.len()).sum::<usize>() > MAX_MOUNT_BYTES {
+        let bytes = files.iter().map(|file| file.text.len()).sum::<usize>();
+        if files.is_empty() || bytes > MAX_MOUNT_BYTES || !self.out.budget.take(bytes) {
             return None;
         }
         let parent = if files.iter().any(File::is_secret) { "secrets" } else { "local" };
