@@ -1,11 +1,21 @@
 //! The responses of the routes for apps.
 
-use floe_model::{JobId, Namespace, Timestamp, release::ReleaseStatus, wire};
+use floe_model::{JobId, Namespace, Node, Timestamp, release::ReleaseStatus, wire};
 
 /// The status of a release that would take from another app or source, or leave data behind.
 pub const NEEDS_CONSENT: u16 = 422;
 
 wire! {
+    /// What decides the jobs of a Compose project, for a caller that may register jobs but not read nodes.
+    #[non_exhaustive]
+    pub struct ComposeNodes {
+        "ClusterVersion" cluster_version: u32,
+        /// The names of the nodes that serve ingress, in any pool.
+        "IngressNodes" ingress_nodes: Vec<String>,
+        /// Each has only its name, pool, status, eligibility, attributes, networks and reserved resources.
+        "Nodes" nodes: Vec<Node>,
+    }
+
     /// An app, or one of its stages.
     #[non_exhaustive]
     pub struct AppStatus {

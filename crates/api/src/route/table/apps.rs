@@ -16,6 +16,11 @@ routes! {
     CreateApp(name): Put "/v1/app/{name}", Namespace(Cap::RegisterJob), Server,
         () => Value, [query("take_over:list")], apps::create(name).await;
 
+    /// List what a [Compose deploy](../reference/compose.md) needs of the nodes in the namespace's node pools. A stage that does not exist yet
+    /// gets those of its app.
+    ComposeNodes: Get "/v1/compose/nodes", Namespace(Cap::RegisterJob), Server,
+        () => crate::apps::ComposeNodes, [], apps::compose_nodes().await;
+
     /// Start a release that stops all jobs of the app. Its volumes, variables and releases stay.
     RemoveApp(name): Put "/v1/app/{name}/remove", Namespace(Cap::DeregisterJob), Server,
         () => crate::releases::ReleaseResponse, [query("person")], releases::remove(name).await;

@@ -7,11 +7,12 @@ use super::{
 use anyhow::{Context, ensure};
 use floe_api::{
     ApiClient, ApiError, Rows,
+    apps::ComposeNodes,
     route::endpoint,
     types::{NodeListStub, VolumeLocation},
 };
 use floe_model::{
-    Job, Nanos, Node, Task,
+    Job, Nanos, Node, NodeStatus, Task,
     app::pinned_node,
     behaviour::Behaviour,
     container::{
@@ -21,7 +22,7 @@ use floe_model::{
     },
     host_network,
     network::Port,
-    node::{HOST_NAMESPACES, host_paths_attribute, parse_port_list, privileged_attribute},
+    node::{HOST_NAMESPACES, SchedulingEligibility, host_paths_attribute, parse_port_list, privileged_attribute},
     service::{ingress::INGRESS_PORT, routes::services},
     task::{DEFAULT_CAPABILITIES, capability_name},
     upload::ARCHITECTURE_ATTRIBUTE,
@@ -32,10 +33,38 @@ pub(in crate::commands) fn is_usable(node: &NodeListStub) -> bool {
     node.status.as_str() == "ready" && node.scheduling_eligibility.as_str() == "eligible"
 }
 
+fn takes_placements(node: &Node) -> bool {
+    node.status == NodeStatus::Ready && node.scheduling_eligibility == SchedulingEligibility::Eligible
+}
+
+/// What the servers tell any token that may deploy; `None` if they are too old for that, or refuse it.
+async fn compose_nodes(client: &ApiClient) -> Result<Option<ComposeNodes>, ApiError> {
+    match client.call(endpoint::ComposeNodes, &[], &()).await {
+        Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(None),
+        response => Ok(Some(response?.value)),
+    }
+}
+
+/// The nodes, and the names of those that serve ingress; `None` if the token may not know them.
+async fn read_nodes(client: &ApiClient) -> anyhow::Result<Option<(Vec<Node>, Vec<String>)>> {
+    let listed = match client.nodes(Rows::default()).await {
+        Err(ApiError::Refused { status: 403, .. }) => {
+            return Ok(compose_nodes(client).await.context("list the nodes")?.map(|known| (known.nodes, known.ingress_nodes)));
+        }
+        listed => listed.context("list the nodes")?,
+    };
+    let mut nodes = Vec::new();
+    for stub in listed {
+        nodes.push(client.node(stub.id.as_str()).await?);
+    }
+    let ingress_nodes = nodes.iter().filter(|node| node.attributes.contains_key(INGRESS_PORT)).map(|node| node.name.clone()).collect();
+    Ok(Some((nodes, ingress_nodes)))
+}
+
 pub(super) struct Target {
     pub(super) name: String,
     pub(super) architecture: String,
-    /// `None` if the token may not read nodes.
+    /// `None` if the token may not read nodes, and the servers are too old to describe them.
     node: Option<Node>,
     ingress_nodes: Vec<String>,
     /// The networks that the project shares with others, and the nodes of those.
@@ -67,14 +96,9 @@ fn data<'a>(jobs: &[Job], running: &'a Running) -> Vec<&'a VolumeLocation> {
 impl Target {
     /// The node that is named, or that has the project's data, its jobs or its networks, or else the first that suits it best.
     pub(super) async fn choose(client: &ApiClient, named: Option<String>, jobs: &[Job], running: &Running) -> anyhow::Result<Self> {
-        let listed = match client.nodes(Rows::default()).await {
-            Err(ApiError::Refused { status: 403, .. }) => None,
-            listed => Some(listed.context("list the nodes")?),
-        };
-        let mut nodes = Vec::new();
-        for stub in listed.iter().flatten() {
-            nodes.push((is_usable(stub), client.node(stub.id.as_str()).await?));
-        }
+        let listed = read_nodes(client).await?;
+        let is_listed = listed.is_some();
+        let (nodes, ingress_nodes) = listed.unwrap_or_default();
         let neighbours = neighbours(client, jobs, running).await?;
         let mut previous: Vec<Job> = running.jobs.iter().filter(|job| !job.stop).cloned().collect();
         // A migration still names a node that was replaced since its run.
@@ -83,22 +107,20 @@ impl Target {
         let of_data = data.iter().map(|volume| volume.node_name.as_str()).max_by_key(|name| Some(*name) == current);
         let mut name = named.or(of_data.or(current).or(neighbours.first().map(|(_, node)| node.as_str())).map(str::to_owned));
         if name.is_none() {
-            ensure!(listed.is_some(), "this token may not read nodes: name one with x-floe.node or -node");
-            let usable = nodes.iter().filter(|(is_usable, _)| *is_usable).map(|(_, node)| node);
+            ensure!(is_listed, "this token may not read nodes: name one with x-floe.node or -node");
+            let usable = nodes.iter().filter(|node| takes_placements(node));
             name = usable
                 .min_by_key(|node| (node.node_pool.as_str() != "default", lacks(node, jobs).len(), &node.name))
                 .map(|node| node.name.clone());
         }
         let name = name.context("the cluster has no eligible node")?;
-        let ingress_nodes =
-            nodes.iter().filter(|(_, node)| node.attributes.contains_key(INGRESS_PORT)).map(|(_, node)| node.name.clone()).collect();
-        let reason = match listed.iter().flatten().filter(|stub| stub.name == name).max_by_key(|stub| stub.status.as_str() == "ready") {
+        let reason = match nodes.iter().filter(|node| node.name == name).max_by_key(|node| node.status == NodeStatus::Ready) {
             None => "unknown",
-            Some(stub) if stub.status.as_str() == "ready" => "ineligible",
-            Some(stub) => stub.status.as_str(),
+            Some(node) if node.status == NodeStatus::Ready => "ineligible",
+            Some(node) => node.status.as_str(),
         };
-        let node = nodes.into_iter().find(|(is_usable, node)| *is_usable && node.name == name).map(|(_, node)| node);
-        ensure!(node.is_some() || listed.is_none(), "the project's node {name:?} is {reason}: see floe node status");
+        let node = nodes.into_iter().find(|node| takes_placements(node) && node.name == name);
+        ensure!(node.is_some() || !is_listed, "the project's node {name:?} is {reason}: see floe node status");
         let architecture = match node.as_ref().and_then(|node| node.attributes.get(ARCHITECTURE_ATTRIBUTE)) {
             Some(architecture) => architecture.clone(),
             None => {
@@ -142,10 +164,11 @@ impl Target {
         if !node.attributes.contains_key(floe_api::node::TMPFS_OPTIONS_ATTRIBUTE) {
             return Ok(false);
         }
-        match client.call(endpoint::UpgradeStatus, &[], &()).await {
-            Err(ApiError::Refused { .. }) => Ok(is_in_use),
-            status => Ok(status?.value.cluster_version >= Behaviour::TmpfsOptions.since()),
-        }
+        let version = match client.call(endpoint::UpgradeStatus, &[], &()).await {
+            Err(ApiError::Refused { .. }) => compose_nodes(client).await?.map(|known| known.cluster_version),
+            status => Some(status?.value.cluster_version),
+        };
+        Ok(version.map_or(is_in_use, |version| version >= Behaviour::TmpfsOptions.since()))
     }
 
     fn has_open_guarded_port(&self, jobs: &[Job]) -> bool {

@@ -34,6 +34,27 @@ fn a_ci_token_deploys_its_app_and_previews_and_nothing_else() {
 }
 
 #[test]
+fn a_ci_token_gives_a_compose_project_the_jobs_that_an_operator_would() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let shop = Project::new("shop", true, true);
+        let token = cluster.sh(&shop, "floe app token").ok();
+        let edit = r#"sed -i 's|tmpfs: .*|tmpfs: ["/data:uid=101,gid=101,mode=700"],|' compose.yaml"#;
+        let ci = format!("{edit}; export FLOE_TOKEN={token}");
+        cluster.sh(&shop, &format!("{ci}floe node status")).fails(1, &["Permission denied"]);
+        let nodes = cluster.sh(&shop, &format!("{ci}floe operator api '/v1/compose/nodes?namespace=shop--new'")).json();
+        assert_eq!((&nodes["Nodes"][0]["Name"], &nodes["Nodes"][0]["ID"]), (&"n1".into(), &"".into()));
+        cluster.sh(&shop, &format!("{ci}floe operator api /v1/compose/nodes")).fails(1, &[]);
+        for project in [shop.clone(), Project { stage: Some("qa".to_owned()), ..shop }] {
+            cluster.sh(&project, &format!("{ci}floe deploy")).ok();
+            let job = cluster.sh(&project, &format!("{edit}; floe deploy >&2; floe job status -json shop-web")).json()["Job"].clone();
+            assert_contains(&job["TaskGroups"][0]["Tasks"][0]["Config"].to_string(), &["uid=101"]);
+            assert_eq!(job["Version"], 0, "the operator's deploy has changed the job");
+        }
+    });
+}
+
+#[test]
 fn neither_a_stage_nor_another_repository_takes_from_a_project() {
     world(|world| {
         let cluster = Cluster::start(world, false);

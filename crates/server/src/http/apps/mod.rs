@@ -1,6 +1,9 @@
 //! App endpoints.
 
+mod nodes;
 mod status;
+
+pub(super) use nodes::compose_nodes;
 
 use super::{
     Ctx,
