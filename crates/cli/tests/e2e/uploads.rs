@@ -226,6 +226,7 @@ fn a_build_block_is_checked_and_only_a_deploy_takes_it() {
             ("job validate", "build = { };", 0, ""),
             ("job run", "build = { };", 1, "only floe deploy builds"),
             ("deploy", "build.context = \"web\";", 1, "no Dockerfile at"),
+            ("deploy", r#"build.args.TOKEN = "\${secret.app.TOKEN}";"#, 1, "pass a file in build.secrets"),
             ("deploy", "build.contxt = \".\";", 1, "\"contxt\" is unknown"),
             ("deploy", "build = { }; image = \"web\";", 1, "the place of image"),
             ("deploy", "build = { }; arch = \"s390x\";", 1, "no node has the architecture s390x"),

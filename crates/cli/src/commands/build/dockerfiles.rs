@@ -9,6 +9,7 @@ use floe_model::{
     Job, JobId, Task, Value,
     container::{BUILD_KEY, blocks, image_setting},
     group::Constraint,
+    secret::references_in,
     upload::{ARCHITECTURE_ATTRIBUTE, require_architecture},
     validate::runs_images,
 };
@@ -16,6 +17,8 @@ use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
 };
+
+const BUILD_ARG: &str = "--build-arg=";
 
 /// One build, which any number of tasks share.
 #[derive(PartialEq)]
@@ -161,7 +164,12 @@ impl Recipe {
                 "target" => recipe.options.push(format!("--target={}", text(key, value)?)),
                 "args" => {
                     for (name, value) in entries(value).context("args")? {
-                        recipe.options.push(format!("--build-arg={name}={}", text(name, value)?));
+                        let value = text(name, value)?;
+                        ensure!(
+                            value.split("$${").flat_map(references_in).next().is_none(),
+                            "args: {name} refers to a secret block, which only a running task can read; pass a file in build.secrets"
+                        );
+                        recipe.options.push(format!("{BUILD_ARG}{name}={value}"));
                     }
                 }
                 "secrets" => {
