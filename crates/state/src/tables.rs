@@ -327,7 +327,7 @@ tables! {
         #[write(change = |row| Change::VolumeMark(row.record.volume.key()))]
         volume_marks: Rows<VolumeKey, Arc<VolumeMark>>,
 
-        #[table(since = 15, backup = Content, redact = |rows| edit(rows, Release::drop_specs))]
+        #[table(since = 15, backup = Content, redact = |rows| edit(rows, redact::release))]
         #[topic(Releases, Release(String))]
         #[rows(Release, key = Release::key)]
         #[write(change = |row| Change::Release(row.app.clone()), created = create_index)]

@@ -458,6 +458,36 @@ fn releases_of_purged_apps_are_bounded() {
 }
 
 #[test]
+fn a_redacted_snapshot_has_no_secret_of_a_backup_block_a_route_or_a_failed_backup() {
+    let mut w = released(&[]);
+    let mut host = crate::support::node(4);
+    host.attributes.insert(floe_model::service::requirements::SERVICE_HEALTH.to_owned(), "true".to_owned());
+    w.add_node(host);
+    let command = json!(["client", "-a", "s3cret"]);
+    let map = json!({"Name": "s3cret"});
+    let ingress = json!({"BasicAuth": map, "RequestHeaders": map, "ResponseHeaders": map});
+    let fields = json!({
+        "Backup": {"Before": command, "After": command, "Dump": command, "Load": command, "Check": command},
+        "Networks": [{"DynamicPorts": [{"Label": "http"}]}],
+        "Services": [{"Name": "www", "Provider": "nomad", "PortLabel": "http", "Hostnames": ["shop.test"], "Ingress": ingress}],
+    });
+    start(&mut w, &request(vec![with_group_fields(&service(1), fields)])).unwrap();
+    assert_eq!(finish(&mut w), Status::Successful);
+    let backups = vec![floe_model::release::ReleaseBackup::default()];
+    let next = Release { backups, ..releases::deploy(&w.state, &request(app("2"))).unwrap() };
+    begin(&mut w, next).unwrap();
+    w.run(releases::fail_backup(&latest(&w), &Default::default(), "bad row: s3cret").into());
+
+    let redacted = w.state.redacted().unwrap();
+    let has_secret = [&w.state, &redacted].map(|state| {
+        let rows = [json!(Vec::from_iter(state.jobs())), json!(Vec::from_iter(state.services())), json!(Vec::from_iter(state.releases()))];
+        rows.map(|rows| rows.to_string().contains("s3cret"))
+    });
+    assert_eq!(has_secret, [[true; 3], [false; 3]]);
+    assert_eq!(redacted.job(&key("web")).unwrap().task_groups[0].backup.as_ref().unwrap().dump, ["client", "<redacted>", "<redacted>"]);
+}
+
+#[test]
 fn earlier_runs_of_a_migration_are_collected() {
     let mut w = released(&["1", "2", "3"]);
     for command in floe_control::garbage::collect(&w.state, w.now, floe_control::garbage::Thresholds::ZERO) {

@@ -1,8 +1,8 @@
 //! Removes potential secrets from a state, so that it can be shared for inspection. The result is not meant to be restored.
 //!
 //! Free text in jobs is replaced wherever it appears: environments, templates, metadata, driver configuration (except the command and the
-//! image), volume parameters, arguments, artifact sources and headers, check bodies and headers, service tags, payloads and the job's
-//! source. Variables lose their encrypted items and keep their names. The structure is preserved: keys, counts, names, resources, networks,
+//! image), volume parameters, arguments, artifact sources and headers, check bodies and headers, service tags, ingress headers and
+//! passwords, payloads and the job's source. Variables lose their encrypted items and keep their names. The structure is preserved: keys, counts, names, resources, networks,
 //! statuses, times and indexes. Tokens become unusable. Nodes are unchanged, since every client can read them.
 
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     declare::{Keyed, Storage},
     tables::DECLARATIONS,
 };
-use floe_model::{Job, JobKey, StringMap, Value, acl::Token, job::JobSubmission, scaling::JobScalingEvents, wire};
+use floe_model::{Job, JobKey, StringMap, Value, acl::Token, job::JobSubmission, release::Release, scaling::JobScalingEvents, wire};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The placeholder for a redacted value.
@@ -19,6 +19,7 @@ pub const REDACTED: &str = "<redacted>";
 /// Keys in a job's JSON form under which every string is replaced.
 const SECRET_KEYS: &[&str] = &[
     "Args",
+    "BasicAuth",
     "Body",
     "CanaryMeta",
     "CanaryTags",
@@ -30,6 +31,8 @@ const SECRET_KEYS: &[&str] = &[
     "GetterSource",
     "Header",
     "Meta",
+    "RequestHeaders",
+    "ResponseHeaders",
     "Tags",
 ];
 /// Driver configuration keys that identify the workload, and are kept.
@@ -75,6 +78,10 @@ impl State {
         for (key, row) in self.services.iter() {
             let mut service = (**row).clone();
             service.tags.iter_mut().chain(service.meta.values_mut()).for_each(hide);
+            if let Some(settings) = service.exposure.as_mut().map(|exposure| &mut exposure.settings) {
+                let maps = [&mut settings.basic_auth, &mut settings.request_headers, &mut settings.response_headers];
+                maps.into_iter().flat_map(|map| map.values_mut()).for_each(hide);
+            }
             state.services.insert(key.clone(), Arc::new(service));
         }
         Ok(state)
@@ -105,6 +112,14 @@ pub(crate) fn token(token: &mut Token) {
     token.hash = format!("{REDACTED} {}", token.accessor);
 }
 
+pub(crate) fn release(release: &mut Release) {
+    release.drop_specs();
+    // Earlier releases of floe quoted the output of a failed backup command there.
+    if release.backups.iter().any(|backup| backup.snapshot_id.is_empty()) {
+        hide(&mut release.description);
+    }
+}
+
 pub(crate) fn scaling_events(events: &mut JobScalingEvents) {
     for event in events.groups.values_mut().flatten() {
         hide(&mut event.message);
@@ -126,6 +141,11 @@ impl JobCache {
         redact_value(&mut value);
         let mut redacted = wire::from_value::<Job>(value).map_err(|e| fail(e.to_string()))?.value;
         redacted.payload = job.payload.as_ref().map(|_| REDACTED.to_owned());
+        // These cannot go by their keys, because a task's `After` names other tasks.
+        for block in redacted.task_groups.iter_mut().flat_map(|group| &mut group.backup) {
+            let commands = [&mut block.before, &mut block.after, &mut block.dump, &mut block.load, &mut block.check];
+            commands.into_iter().flat_map(|command| command.iter_mut().skip(1)).for_each(hide);
+        }
         let redacted = Arc::new(redacted);
         self.0.insert(Arc::as_ptr(job), redacted.clone());
         Ok(redacted)
