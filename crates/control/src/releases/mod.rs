@@ -49,7 +49,10 @@ pub fn advance(state: &State, release: &Release, now: Timestamp) -> Option<Relea
             Some(done) if done.status == OperationStatus::Complete => {
                 steps.push(ReleaseStep::BackedUp(volume.clone(), done.snapshot_id.clone()))
             }
-            Some(ended) => return Some(fail_backup(release, volume, &format!("{} {}{}", ended.status, ended.error, ended.outage))),
+            Some(ended) => {
+                let error = crate::volumes::error_without_output(&ended.error, ended.failed_phase);
+                return Some(fail_backup(release, volume, &format!("{} {error}{}", ended.status, ended.outage)));
+            }
             None => {}
         }
     }

@@ -5,7 +5,7 @@ use crate::{
     finding::Object,
     text::{duration, plural, shell_word, time},
 };
-use floe_control::cron::Schedule;
+use floe_control::{cron::Schedule, volumes::error_without_output};
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobId, Nanos, Timestamp,
     ids::{DEFAULT_NAMESPACE, short},
@@ -73,16 +73,6 @@ pub(super) fn is_planned_stop(state: &State, job: &Job, now: Timestamp) -> bool 
     volumes.any(|volume| state.data_operations().any(|operation| is_recent(operation) && operation.involves(&volume)))
 }
 
-/// An error as a cause. That of a command may quote the task's output, which a cause must not.
-fn error_cause(error: &str, phase: Option<OperationPhase>) -> String {
-    match phase {
-        Some(phase @ (OperationPhase::Before | OperationPhase::After | OperationPhase::Dump | OperationPhase::Load)) => {
-            format!("The {phase} command failed; floe volume status shows why.")
-        }
-        _ => error.to_owned(),
-    }
-}
-
 /// Delays the notification of a problem that a planned stop explains.
 pub(super) fn planned(finding: Finding) -> Finding {
     finding.cause("Its tasks were stopped for a backup, restore or move of a volume.").grace(PLANNED_STOP.saturating_add(RESTART_TIME))
@@ -121,7 +111,7 @@ pub(super) fn last_backup(status: Option<&VolumeBackupStatus>) -> String {
 
 fn failed(volume: &VolumeRef, job: &JobId, status: &VolumeBackupStatus) -> Finding {
     finding(volume, job, Kind::BackupFailed, Severity::Warning, &format!("The backup of {volume} failed"))
-        .cause(error_cause(&status.error, status.failed_phase))
+        .cause(error_without_output(&status.error, status.failed_phase))
         .cause(format!("{} in a row failed.", plural(status.failures as usize, "attempt")))
         .cause(last_backup(Some(status)))
         .next("Remove the cause, and run the backup again.", backup_command(volume))
@@ -166,7 +156,7 @@ fn overdue(state: &State, volume: &VolumeRef, policy: &VolumePolicy, now: Timest
     }
     let schedule = Schedule::parse(&policy.policy.periodic()?).ok()?;
     let due = schedule.next_after(since).filter(|due| now.since(*due) >= OVERDUE_AFTER)?;
-    let error = status.filter(|status| status.failures > 0).map(|status| error_cause(&status.error, status.failed_phase));
+    let error = status.filter(|status| status.failures > 0).map(|status| error_without_output(&status.error, status.failed_phase));
     if error.is_none() && state.operation_on(&key).is_some() {
         return None;
     }
@@ -202,7 +192,7 @@ fn stuck(operation: &DataOperation, now: Timestamp) -> Option<Finding> {
     let finding = finding(volume, &operation.job_id, Kind::VolumeOperationStuck, severity, &summary)
         .cause(format!("Operation {id} has been in phase {} since {}.", operation.phase, time(operation.phase_time)))
         .causes(is_outage.then(|| format!("The volume's tasks have been stopped for more than {}.", duration(PLANNED_STOP))))
-        .cause(error_cause(&operation.error, operation.failed_phase));
+        .cause(error_without_output(&operation.error, operation.failed_phase));
     let command = format!("floe volume operation status{} {id}", namespace_flag(volume));
     Some(finding.next("Check its progress and its nodes, or cancel it.", command))
 }

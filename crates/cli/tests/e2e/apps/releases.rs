@@ -210,13 +210,16 @@ fn backup_precedes_the_migration() {
         world.file("app/jobs.nix", include_str!("jobs.nix").replace("migrate.type", "migrate.depends_on.job = \"db\"; migrate.type"));
         app.floe("deploy -backup").fails(1, &["covered by a backup block"]);
 
-        let block = json!({ "Schedule": "manual", "Before": ["/bin/sh", "-c", "test ! -e /data/broken"] });
+        let block =
+            json!({ "Schedule": "manual", "Before": ["/bin/sh", "-c", "test ! -e /data/broken || { cat /data/broken >&2; exit 1; }"] });
         app.agent.api().submit(&db.group(|g| g["Backup"] = block));
         app.floe("deploy -backup").ok();
         let recorded = app.floe("releases status -json").json()["Backups"][0]["SnapshotID"].clone();
         assert_eq!(text(&recorded)[..8], text(&app.floe("volume backups -json db").json()[0]["ID"])[..8]);
-        world.file("db/broken", "");
-        app.fails("deploy -backup -var v=2", &["no backup of"]);
+        world.file("db/broken", "card-4111");
+        app.fails("deploy -backup -var v=2", &["no backup of", "The before command failed"]);
+        assert!(!app.floe("releases -json").ok().contains("card-4111"), "the release quotes the task's output");
+        assert_contains(&app.floe("volume status db").ok(), &["card-4111"]);
         assert_eq!(app.runs(), "1");
     });
 }
