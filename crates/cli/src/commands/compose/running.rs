@@ -3,8 +3,8 @@
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, Rows, route::endpoint, types::VolumeLocation};
 use floe_model::{
-    Job, JobStatus, container::compose::is_private, data_volume::mounted_named_volumes, ids::alloc_name, stage::written_volumes,
-    volume_operation::VolumeKind,
+    Job, JobStatus, container::compose::is_private, data_volume::mounted_named_volumes, ids::alloc_name, secret::references_in,
+    stage::written_volumes, volume_operation::VolumeKind,
 };
 use std::collections::BTreeSet;
 
@@ -68,6 +68,24 @@ impl Running {
         let order = |job: &Job| job.task_groups.first()?.update.as_ref()?.order;
         let jobs = self.jobs.iter().filter(|job| !job.stop && order(job) == Some(floe_model::rollout::UpdateOrder::StopFirst));
         jobs.map(|job| job.id.to_string()).collect()
+    }
+
+    /// Warnings about the secrets that turn empty in `new`, as one that a CI system lacks does.
+    pub(super) fn emptied_secrets(&self, new: &[Job]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (job, task) in new.iter().flat_map(|job| super::tasks(job).map(move |task| (job, task))) {
+            let Some(old) = self.jobs.iter().filter(|old| old.id == job.id).flat_map(super::tasks).find(|old| old.name == task.name) else {
+                continue;
+            };
+            // An empty value never counts as a secret, so it is in the job itself.
+            for (name, _) in task.env.iter().filter(|(_, value)| value.is_empty()) {
+                if old.env.get(name).is_some_and(|value| references_in(value).next().is_some()) {
+                    warnings
+                        .push(format!("{}: the secret {name} had a value, and is now empty; check .env and your environment", task.name));
+                }
+            }
+        }
+        warnings
     }
 
     /// With those of the namespace `from`, which a stage restores under the same names.

@@ -41,6 +41,20 @@ fn an_app_that_gets_its_name_brings_its_data_along() {
 }
 
 #[test]
+fn a_compose_secret_that_turns_empty_is_named() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let shop = Project { extra: "environment: ['TOKEN=${TOKEN}', 'MODE=${MODE}']".to_owned(), ..Project::new("shop", true, true) };
+        cluster.sh(&shop, "export TOKEN=hidden MODE=fast; floe deploy").ok();
+        for (token, is_named) in [("other", false), ("", true)] {
+            let plan = cluster.sh(&shop, &format!("export TOKEN={token} MODE=; floe deploy -dry-run"));
+            let named = ["web: the secret TOKEN had a value", "secret MODE"].map(|text| plan.stderr.contains(text));
+            assert_eq!((plan.code, named), (Some(0), [is_named, false]), "{plan:#?}");
+        }
+    });
+}
+
+#[test]
 fn a_backup_waits_for_the_migration_and_a_snapshot_follows() {
     world(|world| {
         let cluster = Cluster::start(world, true);
