@@ -5,7 +5,7 @@ mod shared;
 pub(super) use floe_model::release::depends_on;
 pub(super) use shared::{Role, SharedFiles};
 
-use super::build::{self, BuildOptions, BuildRequest, Store, Transfer};
+use super::build::{self, BuildOptions, BuildRequest, Dockerfiles, Store, Transfer};
 use crate::{
     args::{Global, JobFileArgs, VariableArgs},
     files::{ProjectDir, SearchPath, SourceDir, read_stdin, read_text},
@@ -71,6 +71,20 @@ pub(super) fn common_app(sources: &[Source]) -> anyhow::Result<Option<String>> {
     let app = sources.first().and_then(|source| source.app.clone());
     ensure!(sources.iter().all(|source| source.app == app), "the files do not all name the same app: deploy each app by itself");
     Ok(app)
+}
+
+/// Takes the values that only a build may use out of the sources' submissions, which every reader of a job sees. A variable can reach a
+/// build argument in any form, so only the flags whose values are in the jobs anyway stay.
+pub(super) fn hide_build_arguments(sources: &mut [Source], dockerfiles: &Dockerfiles) -> anyhow::Result<()> {
+    if !dockerfiles.has_arguments() {
+        return Ok(());
+    }
+    let jobs = serde_json::to_string(&sources.iter().map(|source| &source.job).collect::<Vec<_>>())?;
+    for submission in sources.iter_mut().flat_map(|source| &mut source.submission) {
+        submission.variables.clear();
+        submission.variable_flags.retain(|_, value| jobs.contains(value.as_str()));
+    }
+    Ok(())
 }
 
 /// Reads the jobs of a file that `-job` selects, dependencies first. A file that needs real Nix is built.
@@ -229,7 +243,31 @@ fn variables(args: &VariableArgs) -> anyhow::Result<Variables> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_value_that_only_a_build_uses_is_not_submitted() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("Dockerfile"), "FROM scratch").unwrap();
+        for (build, kept, variables) in
+            [(json!({"args": {"NPM_TOKEN": "Bearer t0ken"}}), &["site"][..], ""), (json!({}), &["site", "token"], "other = 1")]
+        {
+            let task = json!({"Name": "t", "Driver": "docker", "Env": {"SITE": "shop.test"}, "Config": {"build": build}});
+            let job = serde_json::from_value(json!({"ID": "web", "TaskGroups": [{"Tasks": [task]}]})).unwrap();
+            let variable_flags =
+                [("token", "t0ken"), ("site", "shop.test")].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let submission = Some(JobSubmission { variable_flags, variables: "other = 1".to_owned(), ..JobSubmission::default() });
+            let mut sources = [Source { job, app: None, submission, is_built: false, plan_warnings: Default::default() }];
+            let mut dockerfiles = Dockerfiles::default();
+            dockerfiles.take(&mut sources[0].job, None, &directory.path().join("jobs.nix")).unwrap();
+            hide_build_arguments(&mut sources, &dockerfiles).unwrap();
+            let left = sources[0].submission.as_ref().unwrap();
+            assert_eq!(Vec::from_iter(left.variable_flags.keys().map(String::as_str)), kept);
+            assert_eq!(left.variables, variables);
+        }
+    }
 
     #[test]
     fn warnings_of_the_plan_are_not_repeated() {

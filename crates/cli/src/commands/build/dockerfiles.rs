@@ -1,10 +1,7 @@
 //! The `build` blocks of job files. The cluster gets only the images that come of them.
 
 use super::architecture;
-use crate::commands::{
-    image::{Builder, LocalImage},
-    source::Source,
-};
+use crate::commands::image::{Builder, LocalImage};
 use anyhow::{Context, bail, ensure};
 use floe_api::ApiClient;
 use floe_compose::Build;
@@ -55,18 +52,9 @@ impl Dockerfiles {
         self.targets.is_empty()
     }
 
-    /// Takes the values that only a build may use out of the sources' submissions, which every reader of a job sees. A variable can reach
-    /// a build argument in any form, so only the flags whose values are in the jobs anyway stay.
-    pub(in crate::commands) fn hide_arguments(&self, sources: &mut [Source]) -> anyhow::Result<()> {
-        if !self.targets.iter().flat_map(|target| &target.recipe.options).any(|option| option.starts_with(BUILD_ARG)) {
-            return Ok(());
-        }
-        let jobs = serde_json::to_string(&sources.iter().map(|source| &source.job).collect::<Vec<_>>())?;
-        for submission in sources.iter_mut().flat_map(|source| &mut source.submission) {
-            submission.variables.clear();
-            submission.variable_flags.retain(|_, value| jobs.contains(value.as_str()));
-        }
-        Ok(())
+    /// Whether a build gets arguments.
+    pub(in crate::commands) fn has_arguments(&self) -> bool {
+        self.targets.iter().flat_map(|target| &target.recipe.options).any(|option| option.starts_with(BUILD_ARG))
     }
 
     /// Takes the blocks out of a job from `file`. Until they are built, their tasks have a placeholder for the image.
@@ -207,35 +195,5 @@ impl Recipe {
         ensure!(shown.is_file(), "there is no Dockerfile at {}", shown.display());
         recipe.options.push(format!("--file={}", file.display()));
         Ok(recipe)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
-    use super::*;
-    use floe_model::job::JobSubmission;
-    use serde_json::json;
-
-    #[test]
-    fn a_value_that_only_a_build_uses_is_not_submitted() {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("Dockerfile"), "FROM scratch").unwrap();
-        for (build, kept, variables) in
-            [(json!({"args": {"NPM_TOKEN": "Bearer t0ken"}}), &["site"][..], ""), (json!({}), &["site", "token"], "other = 1")]
-        {
-            let task = json!({"Name": "t", "Driver": "docker", "Env": {"SITE": "shop.test"}, "Config": {"build": build}});
-            let job = serde_json::from_value(json!({"ID": "web", "TaskGroups": [{"Tasks": [task]}]})).unwrap();
-            let variable_flags =
-                [("token", "t0ken"), ("site", "shop.test")].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-            let submission = Some(JobSubmission { variable_flags, variables: "other = 1".to_owned(), ..JobSubmission::default() });
-            let mut sources = [Source { job, app: None, submission, is_built: false, plan_warnings: Default::default() }];
-            let mut dockerfiles = Dockerfiles::default();
-            dockerfiles.take(&mut sources[0].job, None, &directory.path().join("jobs.nix")).unwrap();
-            dockerfiles.hide_arguments(&mut sources).unwrap();
-            let left = sources[0].submission.as_ref().unwrap();
-            assert_eq!(Vec::from_iter(left.variable_flags.keys().map(String::as_str)), kept);
-            assert_eq!(left.variables, variables);
-        }
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
             all.push(source);
         }
     }
-    dockerfiles.hide_arguments(&mut all)?;
+    source::hide_build_arguments(&mut all, &dockerfiles)?;
     anyhow::ensure!(!args.pull || !dockerfiles.is_empty(), "-pull is for Compose projects and build blocks");
     let global = &select_app(global, source::common_app(&all)?.as_deref(), args)?;
     let client = client(global)?;
