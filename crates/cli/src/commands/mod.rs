@@ -31,6 +31,7 @@ mod node;
 mod node_meta;
 mod operator;
 mod origin;
+mod outage;
 mod plan;
 mod pool_scaling;
 mod problems;

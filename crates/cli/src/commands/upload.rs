@@ -95,7 +95,7 @@ pub(crate) async fn send_alone(client: &ApiClient, local: LocalBlob) -> anyhow::
         let reader = tokio::task::spawn_blocking(move || read_chunks(&source, start, |chunk| sender.blocking_send(chunk).is_ok()));
         while let Some(chunk) = chunks.recv().await {
             let send = async || client.send_chunk(&local.blob, chunk.offset, chunk.data.clone(), chunk.is_gzip).await;
-            offset = super::volume::patiently(send, |error| output::note(&format!("Waiting for the cluster: {error}"))).await?;
+            offset = super::outage::patiently(send, |error| output::note(&format!("Waiting for the cluster: {error}"))).await?;
             progress.waiting(format!("sending {}: {} of {}", local.label, output::bytes(offset), output::bytes(local.blob.size)));
             if offset != chunk.offset + chunk.length {
                 chunks.close();

@@ -4,12 +4,13 @@ use crate::{
     args::deploy::DeployArgs,
     commands::{
         job::{image_hints, job_client, warn_of_own_region},
-        origin, plan,
+        origin,
+        outage::patiently,
+        plan,
         release::{self, Detail},
         scope::Query,
         source::Source,
         unreachable,
-        volume::patiently,
     },
     compat, output,
 };

@@ -5,8 +5,9 @@ use crate::{
     commands::{
         alloc::LiveOutput,
         monitor::{Monitor, Seen, exit_code},
+        outage::patiently,
         reasons,
-        volume::{EXIT_INTERRUPTED, patiently},
+        volume::EXIT_INTERRUPTED,
     },
     compat,
     output::{self, Progress, View},

@@ -1,7 +1,7 @@
 //! Waits for jobs that are down although their release succeeded, because it kept their instances.
 
 use super::hint;
-use crate::{commands::volume::patiently, output};
+use crate::{commands::outage::patiently, output};
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
     AllocClientStatus, Nanos,

@@ -8,6 +8,7 @@ use crate::{
     commands::{
         alloc::{CrashOutput, Run},
         connect::namespace_column,
+        outage::patiently,
         resolve,
     },
     output::{self, Progress, REGION, View, pairs, row, table},
@@ -33,8 +34,6 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The status that shells report after SIGINT.
 pub(in crate::commands) const EXIT_INTERRUPTED: u8 = 130;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// How long the cluster may be unavailable, as during an election or a restart, before a command stops waiting.
-const OUTAGE_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// Interval between progress lines without a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -166,27 +165,6 @@ async fn show_scratch_output(client: &ApiClient, operation: &Operation) {
                 None => crashes.show(&client, &mut progress, alloc, task, Run::of(&[], 0)).await,
             }
         }
-    }
-}
-
-/// Repeats a read while the cluster is unavailable. `on_outage` is called at its start.
-pub(in crate::commands) async fn patiently<T>(
-    read: impl AsyncFn() -> Result<T, ApiError>,
-    on_outage: impl FnOnce(&ApiError),
-) -> Result<T, ApiError> {
-    let (started, mut on_outage) = (Instant::now(), Some(on_outage));
-    loop {
-        match read().await {
-            Err(error @ (ApiError::Unreachable { .. } | ApiError::Refused { status: 429 | 500 | 502.., .. }))
-                if started.elapsed() < OUTAGE_LIMIT =>
-            {
-                if let Some(report) = on_outage.take() {
-                    report(&error);
-                }
-            }
-            result => return result,
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

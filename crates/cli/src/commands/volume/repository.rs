@@ -1,8 +1,9 @@
 //! `floe volume repository`.
 
-use super::{operation::patiently, text::time_and_age};
+use super::text::time_and_age;
 use crate::{
     args::{VolumeRepositoryCommand, VolumeWaitArgs},
+    commands::outage::patiently,
     output::{self, Progress, View, pairs, when},
 };
 use anyhow::ensure;
