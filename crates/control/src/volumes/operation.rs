@@ -188,7 +188,7 @@ impl Run {
             Some(Response::Done(results)) => finish(op, facts, results),
             Some(Response::Failed(error)) => {
                 self.failures += 1;
-                let retries = matches!(op.phase, Phase::Undo | Phase::Cleanup) && self.failures < CLEANUP_ATTEMPTS;
+                let retries = is_retried(op, self.failures, Nanos(now.0 - since.0));
                 if retries { Action::Wait(format!("retrying: {error}")) } else { fail(op, error) }
             }
             Some(Response::Unreachable(error)) => {
@@ -248,9 +248,17 @@ fn is_holding(op: &DataOperation) -> bool {
     !op.hold_time.is_never() && op.release_time.is_never()
 }
 
-/// Whether an in-place restore may have changed the volume.
+/// Whether an in-place restore may have changed the volume. A load inside a CSI volume holds it too, but writes only beside its content.
 fn may_have_swapped(op: &DataOperation) -> bool {
-    op.is_in_place() && !op.hold_time.is_never()
+    let failed_to_load = op.scratch.is_some() && op.failed_phase == Some(Phase::Load);
+    op.is_in_place() && !op.hold_time.is_never() && !failed_to_load
+}
+
+/// Whether a failed step is repeated. After a reboot, a node responds before its CSI plugin does, and undoing a restore needs that.
+fn is_retried(op: &DataOperation, failures: u32, elapsed: Nanos) -> bool {
+    let awaits_plugin =
+        op.phase == Phase::Undo && op.is_in_place() && worked_on(op).is_csi() && elapsed < node_timeout(op).min(NODE_TIMEOUT);
+    awaits_plugin || (matches!(op.phase, Phase::Undo | Phase::Cleanup) && failures < CLEANUP_ATTEMPTS)
 }
 
 fn node_timeout(op: &DataOperation) -> Nanos {
@@ -493,8 +501,9 @@ fn fail(op: &DataOperation, error: String) -> Action {
         (Phase::Undo, _) if op.creates_target => propose(change(op, Phase::Cleanup)),
         (Phase::Undo | Phase::Cleanup, _) => {
             let is_intact = matches!(op.kind, Kind::Backup | Kind::Drill) || op.is_committed || (op.is_in_place() && !may_have_swapped(op));
+            let action = if op.is_in_place() && !op.is_committed && is_holding(op) { HoldAction::Lift } else { HoldAction::None };
             match is_intact {
-                true => warn(Phase::Done, HoldAction::None, format!("temporary data may remain beside {}: {error}", worked_on(op))),
+                true => warn(Phase::Done, action, format!("temporary data may remain beside {}: {error}", worked_on(op))),
                 false => warn(Phase::Done, HoldAction::AbandonTarget, format!("{} is incomplete and stays held: {error}", worked_on(op))),
             }
         }

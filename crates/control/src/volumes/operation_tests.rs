@@ -4,6 +4,7 @@
 use super::{
     facts::{Companion, Facts, MAX_COPIES, MAX_SFTP_CONNECTIONS, Presence, Resumption, awaits_set, is_queued},
     operation::{Action, Response, Results, Run, Step},
+    scratch::ScratchState,
 };
 use floe_model::{
     Nanos, Timestamp,
@@ -31,6 +32,7 @@ fn new_volume_move() -> DataOperation {
 
 fn apply(op: &mut DataOperation, advance: Advance) {
     assert_eq!(advance.from, op.phase);
+    op.failed_phase = op.failed_phase.or(advance.error.as_ref().map(|_| op.phase));
     op.phase = advance.to;
     match advance.action {
         HoldAction::Hold => op.hold_time = Timestamp(1),
@@ -173,6 +175,26 @@ fn a_silent_node_leaves_one_writable_copy() {
     assert_eq!(silent_from(transfer(OperationKind::Restore, "a"), Phase::Swap).0, "open restore [Hold] swap undo [AbandonTarget]");
     let (transcript, op) = silent_from(new_volume_move(), Phase::Cleanup);
     assert!(transcript.ends_with("[Commit] finish") && op.error.is_empty() && op.warning.contains("may remain"), "{transcript} {op:?}");
+}
+
+/// The load of a dump inside a CSI volume, whose node has rebooted. Its first `failures` attempts to clean up fail.
+fn rebooted_during_a_load(mut failures: u32) -> (String, DataOperation) {
+    let csi = VolumeRef { kind: VolumeKind::Csi, ..volume("a") };
+    let restore = DataOperation { volume: csi.clone(), target: Some(csi), ..transfer(OperationKind::Restore, "a") };
+    let loading = DataOperation { scratch: Some(Default::default()), phase: Phase::Load, hold_time: Timestamp(1), ..restore };
+    run(loading, |op, facts| {
+        facts.scratch = if op.phase == Phase::Load { ScratchState::Ended("killed".to_owned()) } else { ScratchState::Absent };
+        failures = failures.saturating_sub(1);
+        (failures > 0).then(|| Response::Failed("the plugin is not running".to_owned()))
+    })
+}
+
+#[test]
+fn a_failed_load_gives_a_csi_volume_back_whether_or_not_its_plugin_returns() {
+    for (failures, leaves_files) in [(20, false), (u32::MAX, true)] {
+        let (transcript, op) = rebooted_during_a_load(failures);
+        assert_eq!((transcript.as_str(), op.warning.contains("may remain")), ("undo [Lift]", leaves_files));
+    }
 }
 
 #[test]
