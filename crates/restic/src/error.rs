@@ -35,6 +35,8 @@ pub enum ErrorKind {
     NoSuchSnapshot,
     /// A check found errors.
     Damaged,
+    /// The reader of a dump has closed its pipe.
+    Unread,
     /// Anything else.
     Other,
 }

@@ -15,6 +15,7 @@ use std::{
     ffi::OsString,
     io,
     os::fd::OwnedFd,
+    os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -116,7 +117,11 @@ impl Repository {
         }
         let is_damaged = name == "check" && kind == ErrorKind::Other && status.is_some_and(|status| status.code() == Some(1));
         let kind = if is_damaged && errors.contains("Fatal") { ErrorKind::Damaged } else { kind };
-        let failure = Error::explain(kind, &name, self.location(), output::shorten(&environment.redact(&detail), MAX_DETAIL_BYTES));
+        let failure = if call.stdout.is_some() && status.and_then(|status| status.signal()) == Some(nix::libc::SIGPIPE) {
+            Error::new(ErrorKind::Unread, "its reader has closed the pipe".to_owned())
+        } else {
+            Error::explain(kind, &name, self.location(), output::shorten(&environment.redact(&detail), MAX_DETAIL_BYTES))
+        };
         Ok(Outcome { code: status.and_then(|status| status.code()), stdout, summary, errors, failure })
     }
 

@@ -11,7 +11,7 @@ use super::{
 use crate::disk::Space;
 use floe_api::rpc::{StepBackup, StepCommand, StepResult};
 use floe_model::{AllocId, Namespace, ids::short};
-use floe_restic::{PARTIAL_DUMP, Repository, Summary, UPGRADE_DUMP, VolumeLabels};
+use floe_restic::{Error, ErrorKind, PARTIAL_DUMP, Repository, Summary, UPGRADE_DUMP, VolumeLabels};
 use serde::{Deserialize, Serialize};
 use std::{
     fs,
@@ -274,16 +274,18 @@ fn begin_load(journal: &Journal) -> Result<Restore, String> {
     Ok(restore)
 }
 
-/// Either side's failure usually fails the other, so both are reported.
+/// Either side's failure usually fails the other, so both are reported, unless restic's is only the result of the command's.
 async fn feed(repository: &Repository, snapshot: &str, command: &StepCommand, run: &RunCommand) -> Result<String, String> {
     let (sender, input) = oneshot::channel::<pipe::Sender>();
     let write = async {
         let Ok(input) = input.await else { return Ok(()) };
-        let pipe = input.into_blocking_fd().map_err(|error| error.to_string())?;
-        repository.read_dump(snapshot, pipe).await.map_err(|error| format!("the dump was not read to its end: {error}"))
+        let pipe = input.into_blocking_fd().map_err(|error| Error { kind: ErrorKind::Other, message: error.to_string() })?;
+        repository.read_dump(snapshot, pipe).await
     };
+    let unread = |error: Error| format!("the dump was not read to its end: {error}");
     match tokio::join!(run(Invocation { pipe: Some(CommandPipe::Input(sender)), ..command.into() }), write) {
-        (Err(first), Err(second)) => Err(format!("{}; {second}", first.message)),
-        (loaded, written) => written.and(loaded.map_err(String::from)),
+        (Err(first), Err(second)) if second.kind == ErrorKind::Unread => Err(first.message),
+        (Err(first), Err(second)) => Err(format!("{}; {}", first.message, unread(second))),
+        (loaded, written) => written.map_err(unread).and(loaded.map_err(String::from)),
     }
 }
