@@ -63,8 +63,9 @@ fn unclear_dump_volume(group: &TaskGroup, task: &Task, policy: &BackupPolicy) ->
     let [old, new] = [POSTGRES_DIRECTORY, POSTGRES_18_PARENT].map(|directory| volume_at(group, task, directory));
     match old.zip(new).filter(|(old, new)| old != new && policy.database == Some(Database::Postgres) && !task.env.contains_key("PGDATA")) {
         Some((old, _)) => format!(
-            "{problem}. From version 18 on, PostgreSQL's image keeps its data below {POSTGRES_18_PARENT}, and not in {POSTGRES_DIRECTORY}: mount \
+            "{problem}. Up to version 17, that is {}. From version 18 on, PostgreSQL's image keeps its data below {POSTGRES_18_PARENT}, and not in {POSTGRES_DIRECTORY}: mount \
              the volume there. For a new major version, also give the volume a new name, and run floe deploy -upgrade {}",
+            quoted(&entry_for(group, &old)),
             old.name
         ),
         None => problem,

@@ -173,9 +173,12 @@ pub(super) fn loader(
         Failure::bad(format!("backup {} is a dump, and namespace {namespace:?} has no job that could load it: {advice}", short(&backup.id)))
     })?;
     let node = capable_node(state, target, true).map_err(Failure::bad)?;
-    let is_imported = labels.consistency == IMPORTED_DUMP;
-    let purpose =
-        Purpose { volumes: vec![(volume, &target.name)], dump: &labels.dump, is_drill: false, rigor: rigor(ctx)?, is_imported, node };
+    let (is_imported, rigor) = (labels.consistency == IMPORTED_DUMP, rigor(ctx)?);
+    // An earlier client drops what a successful command reports, so the errors would pass in silence.
+    if rigor == Rigor::IgnoreErrors && !node.attributes.contains_key(PROBES_ATTRIBUTE) {
+        return Err(Failure::bad(format!("node {} runs a version of floe that cannot list the errors of a load: upgrade it", node.name)));
+    }
+    let purpose = Purpose { volumes: vec![(volume, &target.name)], dump: &labels.dump, is_drill: false, rigor, is_imported, node };
     scratch_job::plan(&job, &purpose).map(Some).map_err(Failure::bad)
 }
 

@@ -278,7 +278,8 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     if let Some(user) = known.users.first() {
         return Err(Failure::bad(format!(
-            "{volume} is used by {}: purge the job, or stop it and delete its claim with `floe volume claim delete`",
+            "{volume} is used by {}: purge the job, or stop it and delete its claim with `floe volume claim delete`. If the \
+             job no longer mounts the volume, as after a rollback, it need not stop",
             user.alloc_name
         )));
     }
