@@ -79,8 +79,9 @@ locate() {
 }
 unescape() { printf %b "$(printf %s "$1" | sed 's/\\/\\0/g')"; }
 
+# usage: require_volume [DIRECTORY]
 require_volume() {
-  data=$(ask 'SELECT @@datadir')
+  data=${1:-$(ask 'SELECT @@datadir')}
   case $(locate "$data") in
     "$(locate "$volume")"*) ;;
     *) fail "the server keeps its data in $data, which is not on the volume at $volume: mount the volume at another path" ;;
@@ -238,11 +239,21 @@ END
 # A view on a dropped table or column has no rows to lose, and must not stop the dump.
 broken_views() { views=$(names "table_type = 'VIEW'") && failing 'SHOW FIELDS FROM &' "$views"; }
 
+# The server of the first start has no network, and refuses the task's password until that is set.
+is_starting() {
+  case $(sql --connect-timeout=2 --execute 'SELECT @@skip_networking' 2>&1 </dev/null) in
+    *'ERROR 2002 '*) return 0 ;;
+    *'ERROR '*) ;;
+    *0) return 1 ;;
+  esac
+  sql --protocol=tcp --host=127.0.0.1 --connect-timeout=2 --execute 'DO 0' 2>&1 </dev/null | grep -q 'ERROR 200[23] '
+}
+
 # The argument has the tables and views that salvage leaves out.
 dump() {
   # The dump that ends an upgrade comes right after the task's start.
   tries=0
-  while ask 'DO 0' 2>&1 | grep -q '^ERROR 2002 ' && [ $((tries += 1)) -le 30 ]; do sleep 1; done
+  while is_starting && [ $((tries += 1)) -le 30 ]; do sleep 1; done
   has remote || require_volume
   warn
   useless=$(broken_views)
@@ -277,14 +288,13 @@ salvage() {
 
 probe() {
   need dd mktemp rm sleep
-  if answer=$(sql --connect-timeout=2 --execute 'SELECT @@skip_networking' 2>&1 </dev/null); then
-    [ "$answer" != 0 ] || require_volume
-    return
+  if is_starting; then
+    # The server cannot be asked yet, but its first files show where it keeps them.
+    [ ! -e /var/lib/mysql/ibdata1 ] || require_volume /var/lib/mysql
+    return 0
   fi
-  # The first start sets the passwords before the server listens on TCP, and a server that is down cannot be judged.
-  case $answer in *'ERROR 1045 '* | *'ERROR 1698 '* | *'ERROR 1524 '*) ;; *) return 0 ;; esac
-  case $(sql --protocol=tcp --host=127.0.0.1 --connect-timeout=2 --execute 'DO 0' 2>&1 </dev/null) in *'ERROR 200'[23]' '*) return ;; esac
   answer=$(ask 'DO 0' 2>&1) || fail "the preset cannot log in as $user: $answer"
+  require_volume
 }
 
 # Drops what the first start has put into the databases that match a condition. A routine that the user cannot dump stays, and so does

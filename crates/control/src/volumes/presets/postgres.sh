@@ -43,10 +43,18 @@ $names
 END
 }
 
+# Follows a port that only the server's arguments or configuration have. It changes after the first start, so each attempt calls this.
+stated_port=${PGPORT:-}
+find_port() {
+  [ -z "$stated_port" ] && [ -r "${PGDATA:-$volume}/postmaster.pid" ] || return 0
+  PGPORT=$(sed -n 4p "${PGDATA:-$volume}/postmaster.pid" 2>/dev/null) || PGPORT=
+  export PGPORT
+}
+
 # The server that initializes a volume listens on no address.
 await() {
   tries=0
-  until result=$(ask "SELECT current_setting('listen_addresses') <> ''" 2>&1) && [ "$result" = t ]; do
+  until find_port && result=$(ask "SELECT current_setting('listen_addresses') <> ''" 2>&1) && [ "$result" = t ]; do
     [ $((tries += 1)) -lt 300 ] || fail "PostgreSQL is not listening after 5 minutes: $result"
     sleep 1
   done
@@ -70,6 +78,13 @@ require_volume() {
   is_on_volume "$1" ||
     fail "PostgreSQL keeps its data in $1, which is not on the volume at $volume: mount the volume at another path, or set PGDATA"
 }
+
+# A load makes a new log, which must be swapped in together with the new data.
+foreign_log() {
+  is_on_volume "$data/pg_wal" ||
+    echo "$data/pg_wal is on another volume, so this job cannot load a dump: deploy it without POSTGRES_INITDB_WALDIR before a restore or drill"
+}
+require_log() { is_on_volume "$data/pg_wal" || fail "$(foreign_log)"; }
 
 # The roles whose password pg_hba.conf cannot verify.
 md5_roles() {
@@ -113,7 +128,7 @@ begin_dump() {
   data=$(ask 'SHOW data_directory')
   if ! has remote; then
     require_volume "$data"
-    is_on_volume "$data/pg_wal" || note "$data/pg_wal is not on the volume, so this dump loads only into a task that keeps it there"
+    note "$(foreign_log)"
   fi
   lacking=$(ask "SELECT 'the dump lacks what ALTER SYSTEM has set; put it into the job: ' || string_agg(DISTINCT name, ', ')
       FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'
@@ -158,7 +173,7 @@ SQL
 dump() {
   # The dump that ends an upgrade comes right after the task's start.
   tries=0
-  while command -v pg_isready >/dev/null && ! pg_isready --quiet && [ $((tries += 1)) -le 30 ]; do sleep 1; done
+  while find_port && command -v pg_isready >/dev/null && ! pg_isready --quiet && [ $((tries += 1)) -le 30 ]; do sleep 1; done
   begin_dump
   before=$(facts)
   pg_dumpall --no-password --no-tablespaces
@@ -217,6 +232,7 @@ END
 }
 
 salvage() {
+  find_port
   begin_dump
   ! each_database is_intact || fail "no table is damaged"
   pg_dumpall --no-password --no-tablespaces --globals-only
@@ -231,7 +247,8 @@ probe() {
   export PGCONNECT_TIMEOUT=2
   # The first start restarts the server, so one failed login proves nothing.
   for _ in 1 2; do
-    data=$(ask 'SHOW data_directory' 2>&1) && require_volume "$data" && return
+    find_port
+    data=$(ask 'SHOW data_directory' 2>&1) && require_volume "$data" && require_log && return
     pg_isready --quiet --timeout=2 || { require_volume "${PGDATA:-$volume}" && return; }
   done
   fail "the preset cannot log in as superuser $PGUSER: $data"
@@ -335,7 +352,7 @@ run_script() {
   { edit "$edits" && : >"$work/edited"; } | client --set ON_ERROR_STOP=$stop --file=- >/dev/null 2>"$work/errors" || status=$?
   [ ! -e "$work/edited" ] || grep -qxF -e "$1" "$work/comments" || cut_off="the dump is cut off before its closing line, \"$1\""
   if [ "$status" != 0 ]; then
-    sed 's/^psql:<stdin>:\([0-9]*\): /line \1: /; /^line [0-9]*: WARNING: /d' "$work/errors" >&2
+    sed 's/^psql:<stdin>:\([0-9]*\): /line \1: /; /^line [0-9]*: WARNING: /d; s/[^.]$/&./' "$work/errors" >&2
     fail "${cut_off:+$cut_off. }Restore a corrected dump with -file, or all the rest with -ignore-errors"
   fi
   [ -e "$work/edited" ] || fail "the dump was not read to its end"
@@ -367,8 +384,21 @@ SQL
   ! has file || [ "$exists" = 1 ] || note "the file has no database \"$own_database\", which POSTGRES_DB names"
 }
 
+# Without POSTGRES_DB, the app's database is the one that an init script creates, and not `postgres`.
+choose_database() {
+  [ -z "${POSTGRES_DB:-}" ] || return 0
+  if [ "$own_database" = postgres ]; then
+    created=$(ask "SELECT datname FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1')")
+    [ "$(printf '%s\n' "$created" | grep -c .)" -le 1 ] ||
+      fail "the file is of one database, and the first start creates several: name one in POSTGRES_DB, or use pg_dumpall"
+    own_database=${created:-postgres}
+  fi
+  note "POSTGRES_DB is not set, so the file goes into database \"$own_database\""
+}
+
 # The arguments print the script of one database. It has no roles, so it is read twice: first for those that it mentions.
 load_database() {
+  choose_database </dev/null
   spool=$(mktemp "$volume/.floe-staging-XXXXXX")
   cat "$work/head" - | "$@" >"$spool" || fail "the file cannot be read: if it is cut off, or from a later PostgreSQL, make it again"
   role='("([^"]|"")*"|[a-z_][a-z0-9_$]*)'
@@ -460,7 +490,7 @@ load() {
   await
   data=$(ask 'SHOW data_directory')
   require_volume "$data"
-  require_volume "$data/pg_wal"
+  require_log
   superuser=$(ask 'SELECT quote_ident(current_user)')
   ask 'SELECT quote_ident(rolname) FROM pg_roles WHERE oid >= 16384 AND rolname <> current_user' >"$work/first-roles"
   # The first start has used the task's present passwords.

@@ -356,3 +356,39 @@ fn a_task_with_only_the_tools_of_the_earlier_release_keeps_its_backups() {
         });
     }
 }
+
+#[test]
+fn postgres_on_another_port_with_a_database_of_its_init_script_and_a_log_on_another_volume() {
+    build_images(&["postgres15"]);
+    world(|world| {
+        let _node = start_node(world);
+        let site = Site::new(world, "postgres15");
+        let task = r#"env = { POSTGRES_PASSWORD = key "ROOT"; INIT_SQL = "CREATE DATABASE shop; ALTER SYSTEM SET port = 5433"; };"#;
+        site.write("db", "", task, "");
+        site.sh("floe var set nomad/apps/shop ROOT=root-first; floe deploy").ok();
+        let psql =
+            |sql: &str| site.inside(&format!("until pg_isready -q -p 5433; do sleep 1; done; psql -p 5433 -U postgres -qAt shop {sql}"));
+        psql("-c 'CREATE TABLE t AS SELECT 7'").ok();
+        site.sh("floe volume backup db; floe exec -job db pg_dump -p 5433 -U postgres shop >one.sql").ok();
+        site.restore_file("-file one.sql").fails(0, &[r#"into database "shop""#]);
+        assert_eq!(psql("-c 'TABLE t'").ok(), "7\n");
+
+        site.inside(r#"mv "$PGDATA/pg_wal" "$PGDATA/wal"; cp -a "$PGDATA/wal" /tmp/wal; ln -s /tmp/wal "$PGDATA/pg_wal""#).ok();
+        site.sh("floe deploy").fails(0, &["POSTGRES_INITDB_WALDIR"]);
+        site.sh("floe volume backup db").fails(0, &["cannot load a dump"]);
+    });
+}
+
+#[test]
+fn mariadb_is_probed_and_dumped_during_its_first_start() {
+    build_images(&["mariadb"]);
+    world(|world| {
+        let _node = start_node(world);
+        let site = Site::new(world, "mariadb");
+        let task = r#"env = { MYSQL_ROOT_PASSWORD = key "ROOT"; MYSQL_DATABASE = "app"; MYSQL_USER = "web";
+          INIT_SQL = "DO sleep(5); CREATE TABLE late (n int)"; };"#;
+        site.write("db", "", task, "");
+        assert!(!site.sh("floe var set nomad/apps/shop ROOT=root-first; floe deploy").fails(0, &[]).contains("may fail"));
+        site.sh("floe volume backup db; floe volume dump db >dump; grep -q 'CREATE TABLE .late.' dump").ok();
+    });
+}
