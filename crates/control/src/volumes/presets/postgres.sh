@@ -80,11 +80,14 @@ require_volume() {
 }
 
 # A load makes a new log, which must be swapped in together with the new data.
-foreign_log() {
-  is_on_volume "$data/pg_wal" ||
-    echo "$data/pg_wal is on another volume, so this job cannot load a dump: deploy it without POSTGRES_INITDB_WALDIR before a restore or drill"
+moved_log() {
+  is_on_volume "${POSTGRES_INITDB_WALDIR:-$volume}" ||
+    echo "the log is on another volume, so this job cannot load a dump: deploy it without POSTGRES_INITDB_WALDIR before a restore or drill"
 }
-require_log() { is_on_volume "$data/pg_wal" || fail "$(foreign_log)"; }
+foreign_log() {
+  moved=$(moved_log)
+  is_on_volume "$data/pg_wal" || echo "${moved:-$data/pg_wal is on another volume; a load needs a first start that puts it on this one}"
+}
 
 # The roles whose password pg_hba.conf cannot verify.
 md5_roles() {
@@ -244,11 +247,12 @@ salvage() {
 
 probe() {
   need psql pg_dumpall pg_dump pg_isready cat dd grep mktemp od rm sed sleep sort touch uniq
+  [ -z "$(moved_log)" ] || fail "$(moved_log)"
   export PGCONNECT_TIMEOUT=2
   # The first start restarts the server, so one failed login proves nothing.
   for _ in 1 2; do
     find_port
-    data=$(ask 'SHOW data_directory' 2>&1) && require_volume "$data" && require_log && return
+    data=$(ask 'SHOW data_directory' 2>&1) && require_volume "$data" && return
     pg_isready --quiet --timeout=2 || { require_volume "${PGDATA:-$volume}" && return; }
   done
   fail "the preset cannot log in as superuser $PGUSER: $data"
@@ -490,7 +494,7 @@ load() {
   await
   data=$(ask 'SHOW data_directory')
   require_volume "$data"
-  require_log
+  is_on_volume "$data/pg_wal" || fail "$(foreign_log)"
   superuser=$(ask 'SELECT quote_ident(current_user)')
   ask 'SELECT quote_ident(rolname) FROM pg_roles WHERE oid >= 16384 AND rolname <> current_user' >"$work/first-roles"
   # The first start has used the task's present passwords.

@@ -374,8 +374,9 @@ fn postgres_on_another_port_with_a_database_of_its_init_script_and_a_log_on_anot
         assert_eq!(psql("-c 'TABLE t'").ok(), "7\n");
 
         site.inside(r#"mv "$PGDATA/pg_wal" "$PGDATA/wal"; cp -a "$PGDATA/wal" /tmp/wal; ln -s /tmp/wal "$PGDATA/pg_wal""#).ok();
-        site.sh("floe deploy").fails(0, &["POSTGRES_INITDB_WALDIR"]);
-        site.sh("floe volume backup db").fails(0, &["cannot load a dump"]);
+        site.sh("floe volume backup db").fails(0, &["pg_wal is on another volume"]);
+        site.write("second", "", r#"env = { POSTGRES_PASSWORD = key "ROOT"; POSTGRES_INITDB_WALDIR = "/tmp/wal"; };"#, "");
+        site.sh("floe deploy -leave db").fails(0, &["cannot load a dump", "POSTGRES_INITDB_WALDIR"]);
     });
 }
 
