@@ -154,7 +154,7 @@ impl Config {
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             // Retry often enough that a returning server catches up within a second.
-            backoff: "50ms 100ms 200ms ..500ms".to_owned(),
+            backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
             ..openraft::Config::default()
         };
         config.validate().map_err(|e| OpenError::Config(e.to_string()))

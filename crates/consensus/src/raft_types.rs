@@ -16,11 +16,14 @@ openraft::declare_raft_types!(
 
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
-pub(crate) type Payload = openraft::EntryPayload<EncodedCommand, ServerId, ServerAddress>;
+pub(crate) type Payload = openraft::EntryPayload<EncodedCommand, Membership>;
 pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<ServerId, ServerAddress>;
 pub(crate) type Precondition = openraft::raft::Precondition<TypeConfig>;
-pub(crate) type ChangeMembershipError = openraft::errors::ChangeMembershipError<openraft::alias::CommittedLeaderIdOf<TypeConfig>, ServerId>;
+pub(crate) type ChangeMembershipError =
+    openraft::errors::ChangeMembershipError<openraft::alias::CommittedLeaderIdOf<TypeConfig>, ServerId, ErrorSource>;
+pub(crate) type MembershipError = openraft::errors::MembershipError<ServerId, ErrorSource>;
+type ErrorSource = <TypeConfig as openraft::RaftTypeConfig>::ErrorSource;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, floe_store::SnapshotFile>;
@@ -36,7 +39,8 @@ pub(crate) type StreamingError = openraft::errors::StreamingError<TypeConfig>;
 pub(crate) type Unreachable = openraft::errors::Unreachable<TypeConfig>;
 pub(crate) type ClientWriteError = openraft::errors::ClientWriteError<TypeConfig>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-pub(crate) type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
+pub(crate) type AppendError = openraft::raft::AppendError<TypeConfig>;
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;

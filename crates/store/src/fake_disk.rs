@@ -5,7 +5,7 @@
 
 use crate::snapshot::Directory;
 use parking_lot::{Mutex, MutexGuard};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use std::{collections::BTreeMap, io, sync::Arc};
 
 /// Size of an atomic disk write.
@@ -260,40 +260,40 @@ fn position(offset: u64) -> io::Result<usize> {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.lock().1.current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let inner = self.lock();
         if inner.0.is_powered_off() {
-            return Err(io::Error::other("the power is out"));
+            return Err(io::Error::other("the power is out").into());
         }
         let start = position(offset)?;
-        let from = inner.1.current.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let from = inner.1.current.get(start..start + out.len()).ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(from);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.change(Change::Length(position(len)?))
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.change(Change::Length(position(len)?))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut inner = self.lock();
         match inner.0.step(Operation::Sync)? {
             Outcome::Proceed => inner.1.sync(),
             Outcome::SyncLost => {
                 let lost = std::mem::take(&mut inner.1.pending);
                 inner.1.abandoned.extend(lost);
-                return Err(io::Error::other("input/output error while syncing"));
+                return Err(io::Error::other("input/output error while syncing").into());
             }
         }
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.change(Change::Write { offset: position(offset)?, data: data.to_vec() })
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.change(Change::Write { offset: position(offset)?, data: data.to_vec() })?)
     }
 }
 

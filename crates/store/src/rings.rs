@@ -1,7 +1,7 @@
 //! Compressed records in numbered slots. The caller reuses its slots, so the file has a maximum size. All methods block.
 
 use crate::{frame, panics::catch_silently, redb_file};
-use redb::{Database, ReadableDatabase, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use std::path::Path;
 
 /// Another record format gets another table.

@@ -9,8 +9,8 @@ use crate::{
     network::wire::{Change, ChangeResponse, ReadIndexResponse, RemovalNotice},
     raft_call,
     raft_types::{
-        ChangeMembers, ChangeMembershipError, ClientWriteError, LogId, Membership, Metrics, Payload, Precondition, RaftError,
-        StoredMembership, TypeConfig, WatchReceiver,
+        ChangeMembers, ChangeMembershipError, ClientWriteError, LogId, Membership, MembershipError, Metrics, Payload, Precondition,
+        RaftError, StoredMembership, TypeConfig, WatchReceiver,
     },
 };
 use floe_store::fault_injection::{self, Bug};
@@ -190,6 +190,7 @@ impl Consensus {
             let mut next = NextMembership { voters: current.voter_ids().collect(), nodes };
             edit(&mut next);
             let next = Membership::new(vec![next.voters], next.nodes)
+                .map_err(MembershipError::from)
                 .map_err(|e| RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::from(e))))?;
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
             let conditions = old.is_none().then_some(unchanged);

@@ -2,11 +2,12 @@
 
 use super::{
     HandleError, Rpc,
+    released::{AppendResponse, VoteCall},
     wire::{Candidacy, ChangeRequest, Chunk, IncomingCall, Proposal, ProposeResponse, RemovalNotice, Response},
 };
 use crate::{
     Consensus, ServerId, codec, leader_probe, raft_call,
-    raft_types::{AppendRequest, AppendResponse, LogId, TransferRequest, VoteRequest, WatchReceiver, log_id, position},
+    raft_types::{AppendRequest, LogId, TransferRequest, WatchReceiver, log_id, position},
 };
 use floe_store::{
     Position,
@@ -23,6 +24,7 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
             let committed = call.request.leader_commit.as_ref().map_or(0, |id| position(id).index);
             let reply = raft_call::call(server.raft(), |raft| async move { raft.append_entries(call.request).await })
                 .await
+                .map(AppendResponse::of)
                 .map_err(|_| stopped())?;
             if !matches!(reply, AppendResponse::HigherVote(_)) {
                 server.peers().record_leader_contact(committed, server.timings().contact_timeout());
@@ -30,15 +32,16 @@ pub(crate) async fn reply(server: &Consensus, rpc: Rpc, body: &[u8]) -> Result<V
             encode_response(rpc, Response::Done(reply))
         }
         Rpc::Vote | Rpc::PreVote => {
-            let mut call: IncomingCall<VoteRequest> = decode_and_validate(server, rpc, body).await?;
+            let call: IncomingCall<VoteCall> = decode_and_validate(server, rpc, body).await?;
+            let mut request = call.request.request(|| server.raft().metrics().borrow_watched().vote.clone());
             if fault_injection::is_on(Bug::ShortLogGetsVotes) {
-                call.request.last_log_id = Some(log_id(Position { term: u64::MAX, index: u64::MAX }));
+                request.last_log_id = Some(log_id(Position { term: u64::MAX, index: u64::MAX }));
             }
-            if is_removed_candidate(server, &call.from, call.request.last_log_id.as_ref()) {
+            if is_removed_candidate(server, &call.from, request.last_log_id.as_ref()) {
                 return encode_response(rpc, Response::<()>::Removed);
             }
             let reply = raft_call::call(server.raft(), |raft| async move {
-                if rpc == Rpc::Vote { raft.vote(call.request).await } else { raft.pre_vote(call.request).await }
+                if rpc == Rpc::Vote { raft.vote(request).await } else { raft.pre_vote(request).await }
             })
             .await;
             encode_response(rpc, Response::Done(reply.map_err(|_| stopped())?))

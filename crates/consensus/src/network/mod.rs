@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `wire` | request and response types beyond openraft's own |
+//! | `released` | two of openraft's messages, as earlier releases encode them |
 //! | `peers` | peer addresses, last-contact times, and the function that sends every outgoing RPC |
 //! | `peer_client` | openraft's network traits on top of `peers` |
 //! | `handler` | handlers for incoming RPCs |
@@ -15,6 +16,7 @@ mod catch_up;
 pub(crate) mod handler;
 pub(crate) mod peer_client;
 pub(crate) mod peers;
+mod released;
 pub(crate) mod snapshot_receiver;
 mod snapshot_sender;
 pub(crate) mod wire;

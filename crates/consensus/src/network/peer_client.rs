@@ -3,12 +3,13 @@
 use super::{
     Rpc,
     peers::{CallError, Peers},
+    released::{AppendResponse, VoteCall},
     snapshot_sender,
 };
 use crate::{
     Config, Server, ServerAddress, ServerId,
     raft_types::{
-        AppendRequest, AppendResponse, OptionalSend, RPCOption, RaftNetworkFactory, RaftNetworkV2, ReplicationClosed, RpcError, Snapshot,
+        AppendRequest, AppendResult, OptionalSend, RPCOption, RaftNetworkFactory, RaftNetworkV2, ReplicationClosed, RpcError, Snapshot,
         SnapshotResponse, StreamingError, TransferRequest, TransferResponse, TypeConfig, Unreachable, Vote, VoteRequest, VoteResponse,
     },
 };
@@ -67,23 +68,23 @@ impl PeerClient {
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotFile;
 
-    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendResponse, RpcError> {
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendResult, RpcError> {
         // Extend the timeout for requests with entries. openraft allows one heartbeat interval, but a follower may need longer to persist
         // them. If the response always arrived after the timeout, the same entries would be resent indefinitely.
         let deadline = if request.entries.is_empty() { option.soft_ttl() } else { self.append_deadline.max(option.soft_ttl()) };
-        let response = self.call(Rpc::Append, &request, deadline).await;
+        let mut response = self.call(Rpc::Append, &request, deadline).await;
         if fault_injection::is_on(Bug::LostResponseIsSuccess)
             || (fault_injection::is_on(Bug::QuorumOffByOne) && self.peers.is_first_other_voter(&self.target.id))
         {
-            return Ok(response.unwrap_or(AppendResponse::Success));
+            response = response.or(Ok(AppendResponse::Success));
         }
-        Ok(response?)
+        Ok(response?.result_of(&request).ok_or_else(|| Unreachable::from_string("the follower reports a conflict with an empty log"))?)
     }
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
-        Ok(self.call(Rpc::Vote, &request, option.soft_ttl()).await?)
+        Ok(self.call(Rpc::Vote, &VoteCall::of(request), option.soft_ttl()).await?)
     }
     async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
-        Ok(self.call(Rpc::PreVote, &request, option.soft_ttl()).await?)
+        Ok(self.call(Rpc::PreVote, &VoteCall::of(request), option.soft_ttl()).await?)
     }
     async fn transfer_leader(&mut self, request: TransferRequest, option: RPCOption) -> Result<TransferResponse, RpcError> {
         Ok(self.call(Rpc::TransferLeader, &request, option.soft_ttl()).await?)

@@ -97,7 +97,11 @@ pub(super) fn start(
     }
     let plan = plan(spec, &program, &link)?;
     let listener_fd = plan.broker.as_ref().map(|broker| broker.listener_fd);
-    let mut container = builder
+    // Init is a fork of the shim, and inherits this. Otherwise a task with the host's root could open floe's binary and init's descriptors
+    // through /proc/1. libcontainer does it only for a container that joins a namespace.
+    nix::sys::prctl::set_dumpable(false).context(|| "protect init from the task")?;
+    // Init opens the terminal itself, so libcontainer has none to return.
+    let (mut container, _) = builder
         .with_root_path(STATE)?
         .with_stdout(hand_over(stdout, spec, &identity)?)
         .with_stderr(hand_over(stderr, spec, &identity)?)

@@ -7,7 +7,8 @@ use crate::{
     redb_file::{builder, corruption, create_if_missing},
 };
 use redb::{
-    Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle, WriteTransaction,
+    Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError, TableHandle,
+    WriteTransaction,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use std::{

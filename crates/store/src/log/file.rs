@@ -8,7 +8,7 @@ use crate::{
     panics::catch_silently,
     redb_file::{builder, corruption, create_if_missing},
 };
-use redb::{Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, Table, TableDefinition, TableError};
+use redb::{Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageBackend, Table, TableDefinition, TableError};
 use std::{
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
