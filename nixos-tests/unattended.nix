@@ -1,4 +1,5 @@
-# Three hosts that notify `admin`. `kernel` has another initrd, and in `broken` the agent does not start.
+# Three hosts that notify `admin`. `kernel` has another initrd and, as with a switch inhibitor, can only be booted.
+# In `broken` the agent does not start.
 { cluster, ... }:
 let
   host = number: {
@@ -26,6 +27,12 @@ let
       {
         virtualisation.useBootLoader = true;
         boot.initrd.availableKernelModules = lib.optional (config.declaration == "kernel") "dummy";
+        system.preSwitchChecks = lib.mkIf (config.declaration == "kernel") {
+          onlyBoot = ''
+            [ "$2" = boot ]
+            [ ! -e /root/veto ]
+          '';
+        };
         systemd.services = lib.mkIf (config.declaration == "broken") {
           floe.serviceConfig.ExecStart = lib.mkForce "/bin/sh -c false";
         };

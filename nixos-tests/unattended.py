@@ -100,6 +100,14 @@ with subtest("a generation whose agent fails is rolled back"):
     notified("failed", "returned to its previous one")
     settled("first")
 
+with subtest("a failed pre-switch check leads to no reboot"):
+    declare("kernel")
+    boots = [member.succeed("touch /root/veto; cat /proc/sys/kernel/random/boot_id") for member in HOSTS]
+    apply("-unattended", status=1)
+    notified("failed", "a pre-switch check of the new generation failed")
+    t.assertEqual([member.succeed("rm /root/veto; cat /proc/sys/kernel/random/boot_id") for member in HOSTS], boots)
+    settled("first")
+
 with subtest("a reset during the trial boot brings back the previous generation"):
     declare("kernel")
     victim = BY_NAME[start_update(LONG_TRIAL)[0]]

@@ -18,7 +18,8 @@ SWITCH = """#!/bin/sh
 # As NixOS' program of this name. guest.py is the boot loader.
 case "$*" in check | test | boot | switch) ;; *) echo "usage: $0 check|test|boot|switch" >&2; exit 1 ;; esac
 [ -f /etc/NIXOS ] || {{ echo "This is not a NixOS installation!" >&2; exit 1; }}
-bash -euo pipefail "${{0%/*}}/pre-switch-checks" "${{0%/bin/*}}" "$1" >&2 || exit 1
+export PRE_SWITCH_CHECK='{checks}'
+"$PRE_SWITCH_CHECK" "${{0%/bin/*}}" "$1" >&2 || exit 1
 [ "$1" != check ] || exit 0
 [ "$1" = test ] || python3 /run/lane-system/guest.py menu {name} || exit 1
 [ "$1" = boot ] || exec python3 /run/lane-system/guest.py switch {name}
@@ -58,10 +59,11 @@ def _machine(folder, systems):
     for name, system in systems.items():
         inside = folder if name == "base" else folder / "specialisation" / name
         (inside / "bin").mkdir(parents=True)
-        script = inside / "bin/switch-to-configuration"
-        script.write_text(SWITCH.format(name=name))
+        script, checks = inside / "bin/switch-to-configuration", inside / "bin/pre-switch-checks"
+        script.write_text(SWITCH.format(name=name, checks=Path("/run/lane-system") / checks.relative_to(folder.parent)))
         script.chmod(0o755)
-        (inside / "bin/pre-switch-checks").write_text("\n".join(system["preSwitchChecks"]))
+        checks.write_text("#!/bin/bash\nset -euo pipefail\n" + "".join(f"(\n{check}\n)\n" for check in system["preSwitchChecks"]))
+        checks.chmod(0o755)
         (inside / "sw").symlink_to("/run/lane-path/system")
         (inside / "init").touch()
         (inside / "nixos-version").write_text("test")

@@ -18,6 +18,7 @@ profile=/nix/var/nix/profiles/system
 grub=/boot/grub
 ACTIVATION_SECONDS=600
 GRUBENV_BYTES=1024
+NO_TRIAL=2
 
 report() {
   echo "$1" >status.new
@@ -116,22 +117,32 @@ systemd_boot_set_next() { bootctl set-oneshot "$1"; }
 # The boot loader normally does this itself.
 clear_next_entry() { [ ! -s loader ] || "$(cat loader)_set_next" ''; }
 
+# Runs the target's pre-switch checks as `switch-to-configuration boot` would, without installing its boot loader. The action `check` also
+# runs the switch inhibitors, which are the very reason for some reboots. The program's wrapper names the script.
+passes_boot_checks() {
+  checks=$(sed -n "s/^export PRE_SWITCH_CHECK='\(.*\)'\$/\1/p" "$target/bin/switch-to-configuration")
+  if [ -x "$checks" ]; then NIXOS_ACTION=boot "$checks" "$target" boot; else "$target/bin/switch-to-configuration" check; fi
+}
+
 # The previous generation writes the menu: that makes it the default, and lists the newer generation too.
+# Returns NO_TRIAL if the boot loader cannot do it. Any other failure must not lead to a reboot without a trial.
 boot_once() {
   loader=$(find_loader) || {
     echo "floe: no trial boot: $loader"
-    return 1
+    return $NO_TRIAL
   }
-  "$target/bin/switch-to-configuration" check || return
-  nix-env -p $profile --set "$target" && select_previous && "$profile/bin/switch-to-configuration" boot || return
+  if ! { nix-env -p $profile --set "$target" && select_previous && "$profile/bin/switch-to-configuration" boot; }; then
+    echo "floe: the previous generation could not write the boot menu; /etc/floe/no-trial-boot in the new one reboots without a trial"
+    return 1
+  fi
   if ! "${loader}_entry" $profile >/dev/null || ! entry=$("${loader}_entry" "$target"); then
     echo "floe: no trial boot: the boot menu does not list both generations"
-    return 1
+    return $NO_TRIAL
   fi
   echo "$loader" >loader && sync && "${loader}_set_next" "$entry" && echo "floe: trial boot of $entry" && return
   echo "floe: no trial boot: the next boot entry could not be set"
   rm -f loader
-  return 1
+  return $NO_TRIAL
 }
 
 # Hosts that leave at the end of this run are not in the new firewall. Until then they may reach the RPC port and the default dynamic ports.
@@ -176,7 +187,11 @@ switch() {
 }
 
 boot() {
-  if boot_once || { make_default && echo "floe: the new generation is the default, so a reset does not return to the previous one"; }; then
+  passes_boot_checks || {
+    echo "floe: a pre-switch check of the new generation failed, so the host is not rebooted"
+    finish rolled-back
+  }
+  if boot_once || { [ $? = $NO_TRIAL ] && make_default && echo "floe: the new generation is the default, so a reset does not return to the previous one"; }; then
     report rebooting
     systemctl reboot && exit
   fi
