@@ -310,3 +310,14 @@ fn a_named_volume_starts_with_the_images_files() {
     assert!(run(&fixture, &spec).0.is_success());
     assert_eq!(fs::read_to_string(source.join("top")).unwrap(), "from the top!\n");
 }
+
+#[test]
+fn a_task_with_the_hosts_root_cannot_inspect_a_fork_of_the_shim() {
+    let text = output("host-init", "readlink /proc/1/exe || exit 0; exit 1", |spec| {
+        spec.host_namespaces.user = true;
+        spec.image.iter_mut().for_each(|image| image.is_init = false);
+        // Under this limit the init executable cannot be written to its memfd.
+        spec.ulimits.push(floe_runtime::Ulimit { name: "fsize".to_owned(), soft: 0, hard: 0 });
+    });
+    assert_eq!(text, "");
+}
