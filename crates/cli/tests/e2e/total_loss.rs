@@ -237,6 +237,28 @@ mod slow {
     }
 
     #[test]
+    fn the_plan_names_an_app_whose_data_is_newer_than_its_jobs() {
+        world(|world| {
+            let (repository, key) = (Repository::new(world), kek(world, "keyring-key"));
+            let old = machine(world, "old", &repository, &key);
+            let deploy = |version: u32| {
+                let job = writer("db", "files").task(|t| t["Env"] = json!({ "V": version.to_string() }));
+                world.file("db.json", json!({ "Job": job.json() }).to_string());
+                floe(world, &old, &["deploy", "db.json"]).ok();
+            };
+            deploy(1);
+            back_up(world, &old, "files");
+            let snapshot = snapshot_ids(world, &repository, "floe-cluster").pop().unwrap();
+            let new = machine(world, "new", &repository, &key);
+            let plan = || floe(world, &new, &["operator", "recover", "-from-repository", "-snapshot", &snapshot]);
+            assert_eq!(plan().stderr, "");
+            deploy(2);
+            floe(world, &old, &["volume", "backup", "files"]).ok();
+            plan().fails(0, &["the data of app \"db\"", "saved under release 2", "those of release 1"]);
+        });
+    }
+
+    #[test]
     fn a_cluster_with_jobs_must_choose_and_the_previous_one_then_stops_writing() {
         world(|world| {
             let repository = Repository::new(world);

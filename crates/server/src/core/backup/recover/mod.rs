@@ -234,6 +234,7 @@ fn remaining(server: &Server, state: &State, listing: &Listing) -> (RecoveryPlan
     let lost = volumes::lost(state, &whole(&lineage));
     let later = lost.iter().filter_map(|lost| catalog.mismatch(&lost.volume, lineage.iter().find(|b| b.id == lost.snapshot_id)));
     let doubts: Vec<String> = unreadable(listing).into_iter().chain(later).collect();
-    let warnings = [doubts.clone(), volumes::passed_over(state, &lost, &whole(&catalog.backups))].concat().join("\n");
+    let newer = volumes::newer_than_jobs(state, &lost, &lineage);
+    let warnings = [doubts.clone(), volumes::passed_over(state, &lost, &whole(&catalog.backups)), newer].concat().join("\n");
     (RecoveryPlan { volumes: lost, nodes, warnings, ..RecoveryPlan::default() }, doubts)
 }

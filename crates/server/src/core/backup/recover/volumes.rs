@@ -85,3 +85,26 @@ pub(super) fn passed_over(state: &State, lost: &[LostVolume], backups: &[VolumeB
     };
     newest.into_values().filter(|backup| !is_covered(backup)).map(describe).collect()
 }
+
+/// A warning for each app whose data comes from a release that the state does not have. Only a release with a migration is followed by a
+/// cluster snapshot, so the backups can be ahead of the jobs.
+pub(super) fn newer_than_jobs(state: &State, lost: &[LostVolume], backups: &[VolumeBackup]) -> Vec<String> {
+    let mut newest = BTreeMap::<(&str, &str), u64>::new();
+    for labels in backups.iter().filter(|backup| lost.iter().any(|lost| lost.snapshot_id == backup.id)).map(|backup| &backup.labels) {
+        if let Some((app, number)) = labels.release.rsplit_once('/').and_then(|(app, number)| Some((app, number.parse::<u64>().ok()?))) {
+            let known = newest.entry((&labels.namespace, app)).or_default();
+            *known = number.max(*known);
+        }
+    }
+    let describe = |((namespace, app), of_data): ((&str, &str), u64)| {
+        let of_jobs = state.latest_release(&namespace.into(), app).map_or(0, |release| release.number);
+        let jobs = if of_jobs == 0 { "are from before its first release".to_owned() } else { format!("are those of release {of_jobs}") };
+        (of_data > of_jobs).then(|| {
+            format!(
+                "the data of app {app:?} in namespace {namespace:?} is newer than its jobs: it was saved under release {of_data}, and the \
+                 jobs {jobs}. They start on that data, so deploy the app's latest version right after the recovery"
+            )
+        })
+    };
+    newest.into_iter().filter_map(describe).collect()
+}
