@@ -15,9 +15,12 @@ use floe_model::volume_operation::OperationPhase;
 /// An operation's error for problems and releases, which reach receivers and tokens that get no task output. That of a command quotes it.
 pub fn error_without_output(error: &str, phase: Option<OperationPhase>) -> String {
     match phase {
-        Some(phase @ (OperationPhase::Before | OperationPhase::After | OperationPhase::Dump | OperationPhase::Load)) => {
-            format!("The {phase} command failed; floe volume status shows why.")
-        }
+        Some(phase) if quotes_command(phase) => format!("The {phase} command failed; floe volume status shows why."),
         _ => error.to_owned(),
     }
+}
+
+/// Whether the error of this phase can quote a task's output.
+pub fn quotes_command(phase: OperationPhase) -> bool {
+    matches!(phase, OperationPhase::Before | OperationPhase::After | OperationPhase::Dump | OperationPhase::Load)
 }

@@ -274,21 +274,24 @@ fn pushed_wasm_module_runs() {
     });
 }
 
+/// Runs a [`shell`] command with a Podman of the world's own. Afterwards, the test must delete `lib/containers`.
+pub(crate) fn with_podman(world: &World, script: &str) -> Outcome {
+    let dir = path(world, "podman");
+    let storage = world.file("storage.conf", format!("[storage]\ndriver = 'vfs'\ngraphroot = '{dir}/root'\nrunroot = '{dir}/run'\n"));
+    let engine = format!("[engine]\ntmp_dir = '{dir}/tmp'\nevents_logger = 'none'\nlock_type = 'file'\ncgroup_manager = 'cgroupfs'\n");
+    let settings = world.file("containers.conf", format!("{engine}[network]\nnetwork_config_dir = '{dir}/net'\n"));
+    let mut command = shell(world, script);
+    command.env("CONTAINERS_STORAGE_CONF", &storage).env("CONTAINERS_CONF", &settings).env_remove("CONTAINER_HOST");
+    // A Docker on this machine must not be asked.
+    command.env("DOCKER_HOST", format!("unix://{dir}/absent.sock")).env_remove("DOCKER_CONTEXT");
+    run(command)
+}
+
 #[test]
 fn image_built_by_podman_is_pushed_by_name() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let dir = path(world, "podman");
-        let storage = world.file("storage.conf", format!("[storage]\ndriver = 'vfs'\ngraphroot = '{dir}/root'\nrunroot = '{dir}/run'\n"));
-        let engine = format!("[engine]\ntmp_dir = '{dir}/tmp'\nevents_logger = 'none'\nlock_type = 'file'\ncgroup_manager = 'cgroupfs'\n");
-        let settings = world.file("containers.conf", format!("{engine}[network]\nnetwork_config_dir = '{dir}/net'\n"));
-        let with_podman = |script: &str| {
-            let mut command = shell(world, script);
-            command.env("CONTAINERS_STORAGE_CONF", &storage).env("CONTAINERS_CONF", &settings).env_remove("CONTAINER_HOST");
-            // A Docker on this machine must not be asked.
-            command.env("DOCKER_HOST", format!("unix://{dir}/absent.sock")).env_remove("DOCKER_CONTEXT");
-            run(command)
-        };
+        let with_podman = |script: &str| with_podman(world, script);
         // The build context has the image's name, and must not be taken for the source.
         fs::create_dir(world.dir().join("web")).unwrap();
         fs::copy("/usr/bin/busybox", world.dir().join("web/sh")).unwrap();

@@ -219,7 +219,13 @@ fn backup_precedes_the_migration() {
         world.file("db/broken", "card-4111");
         app.fails("deploy -backup -var v=2", &["no backup of", "The before command failed"]);
         assert!(!app.floe("releases -json").ok().contains("card-4111"), "the release quotes the task's output");
-        assert_contains(&app.floe("volume status db").ok(), &["card-4111"]);
+        let reader = app.token("reader", r#"namespace "default" { policy = "read" }"#);
+        let of_logs = app.token("logs", r#"namespace "default" { capabilities = ["host-volume-read", "read-job", "read-logs"] }"#);
+        for line in ["volume status db", "operator api /v1/volumes/overview", "operator api /v1/volumes/operations"] {
+            assert_contains(&app.floe(&format!("{line} {of_logs}")).ok(), &["card-4111"]);
+            let shown = app.floe(&format!("{line} {reader}")).ok();
+            assert!(shown.contains("needs read-logs") && !shown.contains("card-4111"), "{shown}");
+        }
         assert_eq!(app.runs(), "1");
     });
 }

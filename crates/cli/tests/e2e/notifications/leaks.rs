@@ -5,13 +5,15 @@ use crate::{
     api::{id, text},
     command::{Running, run},
     http::Request,
+    image_push::with_podman,
     job::{Job, seconds, service},
     keyring::{kek, wait_keys_settled},
     vault_consul::{StubStores, secret_template},
     volume_backups::fixtures::{Repository, writer},
-    world::{eventually, world},
+    world::{World, eventually, world},
 };
 use serde_json::{Value, json};
+use std::fs;
 
 const MARK: &str = "swordfish";
 const REFERENCE: &str = "${secret.s.K}";
@@ -73,6 +75,18 @@ fn paths(jobs: &[Job], allocs: &[String]) -> Vec<String> {
     paths
 }
 
+/// Deploys the app `built`, whose build gets a marked argument and a marked file.
+fn deploy_build(world: &World) {
+    let job = r#"{ token }: { job.built.group.g.task.t = { driver = "docker"; resources = { cpu = 10; memory = 32; };
+        config.build = { args.TOKEN = token; secrets.npm = "../npmrc"; }; }; }"#;
+    world.file("built/jobs.nix", job);
+    world.file("npmrc", MARK);
+    world.file("built/Dockerfile", "FROM scratch\nARG TOKEN\nCOPY sleep /sleep\nCMD [\"/sleep\", \"10000\"]\n");
+    fs::copy("/usr/bin/busybox", world.dir().join("built/sleep")).unwrap();
+    with_podman(world, &format!("cd built; $FLOE deploy -detach -var token={MARK}")).ok();
+    fs::remove_dir_all(world.dir().join("lib/containers")).unwrap();
+}
+
 #[test]
 fn no_failure_publishes_a_secret() {
     world(|world| {
@@ -107,9 +121,22 @@ fn no_failure_publishes_a_secret() {
         }
         api.wait_problem_text("release-failed", Some("--password [redacted]"));
         wait_message(&webhook, "/all", "[redacted]");
-        let backup = json!({ "Schedule": "manual", "Before": ["/bin/sh", "-c", FAIL] });
-        api.run_one(&with_file(writer("db", "data"), VARIABLE).group(|g| g["Backup"] = backup));
+        let database = |backup: Value| {
+            let job = with_file(writer("db", "data"), VARIABLE).group(|g| g["Backup"] = backup);
+            let file = world.file("db.json", json!({ "Job": job.json() }).to_string());
+            world.floe(&["deploy", file.to_str().unwrap()]).ok();
+            file
+        };
+        let (fail, warn) = (["/bin/sh", "-c", "cat /secrets/k >&2; exit 2"], ["/bin/sh", "-c", "echo floe-warning: $(cat /secrets/k) >&2; echo row"]);
+        let file = database(json!({ "Schedule": "manual", "Before": fail }));
         world.floe(&["volume", "backup", "data"]).fails(1, &["[redacted]"]);
+        world.floe(&["deploy", "-backup", file.to_str().unwrap()]).fails(2, &[]);
+        database(json!({ "Schedule": "manual", "Dump": fail, "Load": fail }));
+        world.floe(&["volume", "backup", "data"]).fails(1, &["[redacted]"]);
+        database(json!({ "Schedule": "manual", "Dump": warn, "Load": fail, "Check": fail }));
+        world.floe(&["volume", "backup", "data"]).fails(0, &["[redacted]"]);
+        world.floe(&["volume", "drill", "data"]).fails(1, &["[redacted]"]);
+        deploy_build(world);
 
         // The process keeps a value that the servers no longer have.
         node.kill();
@@ -119,14 +146,39 @@ fn no_failure_publishes_a_secret() {
         eventually("the check has run again", || is_redacted(&api.try_get(&checks)?));
 
         let allocs: Vec<String> = api.get("/v1/allocations").as_array().unwrap().iter().map(id).collect();
+        let jobs = [jobs, vec![service("db", ""), service("built", "")]].concat();
         let mut texts: Vec<String> = paths(&jobs, &allocs).iter().map(|path| api.send(Request::get(path)).text()).collect();
         texts.extend(webhook.requests("/all").into_iter().map(|request| request.body));
         texts.extend([server.log(), node.log(), events.stdout(), world.floe(&["problems", "-since", "1h"]).stdout]);
+        let submission = api.get("/v1/job/built/submission?version=0").to_string();
+        texts.extend([submission, repository.restic(world, &["snapshots", "--no-lock", "--json"]).ok()]);
         for text in texts {
             assert!(!text.contains(MARK), "{text}");
         }
         let files_with = |text| run(world.program("grep", &["-rlF", text, server.data().to_str().unwrap()])).stdout;
         assert_ne!(files_with("[redacted]"), "");
         assert_eq!(files_with(MARK), "");
+    });
+}
+
+#[test]
+fn a_redacted_snapshot_has_no_value_that_a_job_states() {
+    world(|world| {
+        let agent = world.agent("n1").backs_up_to(&Repository::new(world)).static_volume("data", &world.dir().join("data")).start();
+        let command = json!(["/bin/sh", "-c", format!("echo {MARK} >&2; exit 2")]);
+        let job = writer("db", "data")
+            .template(MARK, "local/stated")
+            .task(|t| (t["Env"], t["Meta"]) = (json!({ "K": MARK }), json!({ "K": MARK })))
+            .group(|g| g["Backup"] = json!({ "Schedule": "manual", "Dump": command, "Load": command, "Check": command }));
+        let file = world.file("db.json", json!({ "Job": job.json() }).to_string());
+        world.floe(&["deploy", file.to_str().unwrap()]).ok();
+        world.floe(&["deploy", "-backup", file.to_str().unwrap()]).fails(2, &[]);
+        agent.api().wait("the output is stored", "/v1/volumes/operations", |all| all.to_string().contains(MARK).then_some(()));
+
+        let [full, redacted] = ["full.snap", "redacted.snap"].map(|name| world.dir().join(name).display().to_string());
+        world.floe(&["operator", "snapshot", "save", &full]).ok();
+        world.floe(&["operator", "snapshot", "redact", &full, &redacted]).ok();
+        let has_mark = |file: &str| format!("{:?}", floe_state::archive::decode(&fs::read(file).unwrap()).unwrap().state).contains(MARK);
+        assert_eq!((has_mark(&full), has_mark(&redacted)), (true, false));
     });
 }

@@ -8,6 +8,7 @@ pub(super) mod probe;
 pub(super) mod restore;
 mod select;
 pub(super) mod start;
+mod task_output;
 mod undo;
 mod views;
 
@@ -81,7 +82,7 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
     let row = |known: &KnownVolume| {
         let mut namespaces = known.owners.iter().chain(known.users.iter().map(|user| &user.job.namespace));
         let namespace = namespaces.find(|namespace| ctx.selects_namespace(namespace)).or(known.owners.is_empty().then_some(&unowned))?;
-        let mut row = views::overview(known, namespace, now, |namespace| ctx.may_see(namespace));
+        let mut row = views::overview(ctx, known, namespace, now);
         if let Some(mismatch) = state.volume_mark(&known.volume.key()).and_then(|mark| mark.mismatch()).filter(|_| known.hold.is_none()) {
             row.hold = format!("{} {mismatch}", known.volume);
         }
@@ -133,15 +134,17 @@ pub(super) async fn operations(ctx: &Ctx) -> Result<Reply, Failure> {
         has_name && ctx.selects_namespace(&op.volume.namespace) && ctx.matches_prefix(&op.id)
     };
     let rows = |state: &State| Ok(state.data_operations().filter(is_selected).cloned().collect());
-    ctx.list(&[Table::DataOperations], Order::Oldest, rows, |_, op: &Arc<DataOperation>| views::details(op, None)).await
+    let caller = ctx.clone();
+    ctx.list(&[Table::DataOperations], Order::Oldest, rows, move |_, op: &Arc<DataOperation>| views::details(&caller, op, None)).await
 }
 
 pub(super) async fn operation(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let (server, state) = (ctx.server()?, ctx.current_state().await?);
     let found = state.data_operation(&id);
     found.map_or(Ok(()), |op| ctx.check_namespace(&op.volume.namespace))?;
-    // Only the leader knows the progress. Without it, the row is still worth returning.
-    if found.is_some_and(|op| op.is_running())
+    // Only the leader knows the progress. Without it, the row is still worth returning. The leader would answer as to a server, with
+    // the output of commands.
+    if found.is_some_and(|op| op.is_running() && task_output::stays_readable(ctx, &state, op))
         && ctx.query.get("index").is_none()
         && let Ok(Some(reply)) = from_leader(ctx, Method::GET, &endpoint::VolumeOperation(id.clone()).path()).await
     {
@@ -149,7 +152,7 @@ pub(super) async fn operation(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     ctx.read(Change::DataOperation(id.clone()), OPERATION, |state| {
         let op = state.data_operation(&id).filter(|op| ctx.may_see(&op.volume.namespace))?;
-        Some((op.modify_index, views::details(op, server.backups().activity(&id))))
+        Some((op.modify_index, views::details(ctx, op, server.backups().activity(&id))))
     })
     .await
 }
@@ -159,7 +162,7 @@ pub(super) async fn cancel(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     ctx.check_namespace(&state.data_operation(&id).ok_or_else(|| Failure::not_found(OPERATION))?.volume.namespace)?;
     let (index, _) = ctx.write(Command::VolumeData(Box::new(DataChange::Cancel { id: id.clone() }))).await?;
     let state = ctx.server()?.view();
-    Reply::written(&views::details(state.data_operation(&id).ok_or_else(|| Failure::not_found(OPERATION))?, None), index)
+    Reply::written(&views::details(ctx, state.data_operation(&id).ok_or_else(|| Failure::not_found(OPERATION))?, None), index)
 }
 
 async fn list_repository(ctx: &Ctx) -> Result<Listing, Failure> {

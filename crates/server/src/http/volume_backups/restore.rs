@@ -103,7 +103,7 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     };
     let named = choose_parts(&state, &source, requests, &backups, server.now())?;
     let mut operations = named.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?;
-    if let Some(reply) = operations.first().filter(|_| request.together.is_empty()).and_then(|first| join(&state, first, &backups)) {
+    if let Some(reply) = operations.first().filter(|_| request.together.is_empty()).and_then(|first| join(ctx, &state, first, &backups)) {
         return reply;
     }
     let unnamed = unnamed_parts(&named, &backups)?;
@@ -128,7 +128,7 @@ async fn launch(
     let first = first.clone();
     check(ctx, state, request, &operations).await?;
     if request.dry_run {
-        return Reply::plain(&views::started(&first, operations.iter().skip(1), backups));
+        return Reply::plain(&views::started(ctx, &first, operations.iter().skip(1), backups));
     }
     for operation in &operations {
         super::accept::recreate(ctx, state, worked_on(operation)).await?;

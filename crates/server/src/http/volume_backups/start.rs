@@ -76,17 +76,18 @@ pub(super) async fn submit(ctx: &Ctx, operations: Vec<DataOperation>, backups: &
     };
     let state = ctx.server()?.view();
     let operation = state.data_operation(&id).ok_or_else(|| Failure::not_found(super::OPERATION))?;
-    Reply::written(&views::started(operation, state.rest_of_set(operation).map(|other| &**other), backups), index)
+    Reply::written(&views::started(ctx, operation, state.rest_of_set(operation).map(|other| &**other), backups), index)
 }
 
 /// Responds with the running operation that does what `wanted` would, because a request for another volume of its set has started it. A caller
 /// may so name each volume in turn, without waiting.
-pub(super) fn join(state: &State, wanted: &DataOperation, backups: &[VolumeBackup]) -> Option<Result<Reply, Failure>> {
+pub(super) fn join(ctx: &Ctx, state: &State, wanted: &DataOperation, backups: &[VolumeBackup]) -> Option<Result<Reply, Failure>> {
     let running = state.operation_on(&wanted.target.as_ref().unwrap_or(&wanted.volume).key())?;
     let is_same = (running.kind, running.consistency, &running.snapshot_id, running.scheduled_for, &running.volume.namespace)
         == (wanted.kind, wanted.consistency, &wanted.snapshot_id, wanted.scheduled_for, &wanted.volume.namespace);
-    (is_same && running.is_follower() && running.error.is_empty() && !running.is_cancel_requested)
-        .then(|| Reply::written(&views::started(running, state.rest_of_set(running).map(|other| &**other), backups), running.create_index))
+    (is_same && running.is_follower() && running.error.is_empty() && !running.is_cancel_requested).then(|| {
+        Reply::written(&views::started(ctx, running, state.rest_of_set(running).map(|other| &**other), backups), running.create_index)
+    })
 }
 
 pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -112,7 +113,7 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
         }
         set => set?,
     };
-    if let Some(reply) = join(&state, &operation, &[]) {
+    if let Some(reply) = join(ctx, &state, &operation, &[]) {
         return reply;
     }
     repository::configured(ctx.server()?).map_err(Failure::bad)?;
@@ -208,7 +209,7 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
         return Err(Failure::bad(format!("{target} is not empty, and a move overwrites nothing: empty it, or choose another node")));
     }
     if request.dry_run {
-        return Reply::plain(&views::details(&operation, None));
+        return Reply::plain(&views::details(ctx, &operation, None));
     }
     if has_remains {
         delete_data(&ctx.agent, &state, &target).await?;

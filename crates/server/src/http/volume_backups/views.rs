@@ -1,6 +1,7 @@
 //! The API's views of volumes, operations and backups.
 
-use crate::core::volume_operations::Activity;
+use super::task_output;
+use crate::{core::volume_operations::Activity, http::Ctx};
 use floe_api::types::{VolumeBackup, VolumeLocation, VolumeOperationDetails, VolumeOverview, VolumeSetMember};
 use floe_control::cron::Schedule;
 use floe_model::{
@@ -17,12 +18,12 @@ pub(super) fn location(volume: &VolumeRef) -> VolumeLocation {
     VolumeLocation { kind: kind.to_string(), name, volume_id: id, node_id, node_name }
 }
 
-/// `may_see` hides the jobs of other namespaces that share a static volume.
-pub(super) fn overview(known: &KnownVolume, namespace: &Namespace, now: Timestamp, may_see: impl Fn(&Namespace) -> bool) -> VolumeOverview {
+/// It hides the jobs of other namespaces that share a static volume.
+pub(super) fn overview(ctx: &Ctx, known: &KnownVolume, namespace: &Namespace, now: Timestamp) -> VolumeOverview {
     let jobs: BTreeSet<_> = known.users.iter().filter(|user| user.job.namespace == *namespace).map(|user| user.job.id.clone()).collect();
-    let policy = known.policy.as_ref().filter(|policy| may_see(&policy.job.namespace));
+    let policy = known.policy.as_ref().filter(|policy| ctx.may_see(&policy.job.namespace));
     let schedule = policy.filter(|policy| policy.is_scheduled()).and_then(|policy| Schedule::parse(&policy.policy.periodic()?).ok());
-    let status = known.status.as_deref().cloned().unwrap_or_default();
+    let status = task_output::status(ctx, known.status.as_deref().cloned().unwrap_or_default());
     let last = status.last_backup.as_ref();
     VolumeOverview {
         namespace: namespace.clone(),
@@ -52,7 +53,8 @@ fn consistency(consistency: Consistency, has_commands: bool, dump: &str) -> Stri
     format!("{consistency}{}", if has_commands { ", with commands" } else { "" })
 }
 
-pub(super) fn details(op: &DataOperation, activity: Option<Activity>) -> VolumeOperationDetails {
+pub(super) fn details(ctx: &Ctx, op: &DataOperation, activity: Option<Activity>) -> VolumeOperationDetails {
+    let op = &*task_output::operation(ctx, op);
     let Activity { waiting, progress } = activity.filter(|_| op.is_running()).unwrap_or_default();
     let is_backup = op.kind == OperationKind::Backup;
     VolumeOperationDetails {
@@ -91,16 +93,17 @@ pub(super) fn details(op: &DataOperation, activity: Option<Activity>) -> VolumeO
 
 /// The response to the start of `first` and the `rest` of its set, which restore `backups`, if any.
 pub(super) fn started<'a>(
+    ctx: &Ctx,
     first: &DataOperation,
     rest: impl IntoIterator<Item = &'a DataOperation>,
     backups: &[floe_restic::VolumeBackup],
 ) -> VolumeOperationDetails {
     let time = |op: &DataOperation| backups.iter().find(|backup| backup.id == op.snapshot_id).map(|backup| backup.time).unwrap_or_default();
     let member = |op| {
-        let VolumeOperationDetails { id, source, target, snapshot_id, takes_over, .. } = details(op, None);
+        let VolumeOperationDetails { id, source, target, snapshot_id, takes_over, .. } = details(ctx, op, None);
         VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time: time(op), takes_over }
     };
-    VolumeOperationDetails { snapshot_time: time(first), together: rest.into_iter().map(member).collect(), ..details(first, None) }
+    VolumeOperationDetails { snapshot_time: time(first), together: rest.into_iter().map(member).collect(), ..details(ctx, first, None) }
 }
 
 fn describe(op: &DataOperation) -> &'static str {
