@@ -8,6 +8,7 @@ use crate::{
     Job, Task, TaskGroup,
     canonical::combined_meta,
     consul::Consul,
+    container::compose::as_replica,
     group::{EphemeralDisk, RestartPolicy},
     job::ScalingPolicy,
     network::{NetworkResource, Port},
@@ -126,7 +127,8 @@ fn tasks_change(old_job: &Job, new_job: &Job, old: &TaskGroup, new: &TaskGroup) 
 
 fn task_pair_change(old_job: &Job, new_job: &Job, old: (&TaskGroup, &Task), new: (&TaskGroup, &Task)) -> Option<String> {
     let same_meta = combined_meta(old_job, old.0, old.1) == combined_meta(new_job, new.0, new.1);
-    task_change(old.1, new.1, same_meta)
+    let replica = (old.0.count() == 1 && new.0.count() > 1).then(|| as_replica(old.1, new.1)).flatten();
+    task_change(replica.as_ref().unwrap_or(old.1), new.1, same_meta)
 }
 
 fn task_change(old: &Task, new: &Task, same_meta: bool) -> Option<String> {

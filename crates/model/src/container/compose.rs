@@ -56,6 +56,20 @@ pub fn is_compose(group: &TaskGroup) -> bool {
     group.tasks.iter().any(|task| Compose::of(task).is_some())
 }
 
+/// The task of a single instance without what only that gets, if `replica` lacks it: the service's name as its host name, and the DNS name
+/// `PROJECT-SERVICE-1`. Losing these is no reason to replace the instance, which would stop the service when it is scaled up.
+pub(crate) fn as_replica(single: &Task, replica: &Task) -> Option<Task> {
+    let (mut own, other) = (Compose::of(single)?, Compose::of(replica)?);
+    let prefix = format!("/{}-", own.project);
+    own.names.retain(|name| other.names.contains(name) || !(name.contains(&prefix) && name.ends_with("-1")));
+    let mut task = single.clone();
+    task.config.insert("compose".to_owned(), replica.config.get("compose").filter(|_| own == other)?.clone());
+    if !replica.config.contains_key("hostname") && single.config.get("hostname").and_then(Value::as_str) == Some(&single.name) {
+        task.config.remove("hostname");
+    }
+    Some(task)
+}
+
 /// See [`Compose::may_exit`].
 pub fn may_exit(task: &Task) -> bool {
     Compose::of(task).is_some_and(|compose| compose.may_exit)
