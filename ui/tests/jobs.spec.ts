@@ -215,6 +215,13 @@ test("an app's releases are listed, and one is restored", async ({ page, agent }
   await expect(heading(page)).toContainText("healthy");
   await expect(page.getByRole("region", { name: "Jobs" })).toContainText("1 / 1");
   await expect(page.getByRole("button", { name: "Roll back" })).toHaveCount(1);
+  const warning = "web: the secret KEY returns to its value of release 1";
+  await page.route("**/rollback?*", (route) =>
+    route.request().postDataJSON().DryRun ? route.fulfill({ json: { Warnings: [warning] } }) : route.continue(),
+  );
+  await page.getByRole("button", { name: "Roll back to 1" }).click();
+  await expect(page.getByRole("dialog")).toContainText(warning);
+  await page.keyboard.press("Escape");
   await confirm(page, "Roll back to 1");
   await expect(page.getByRole("row", { name: "rollback to 1" })).toContainText("successful");
   expect((await agent.api("GET", "/v1/job/web")).TaskGroups[0].Tasks[0].Env.V).toBe("one");

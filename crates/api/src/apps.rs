@@ -16,6 +16,19 @@ wire! {
         "Nodes" nodes: Vec<Node>,
     }
 
+    /// How the caller's repository relates to the source of an app.
+    #[non_exhaustive]
+    pub struct SourceComparison {
+        /// The app's repository or inventory; empty if it is unknown.
+        "Source" source: String,
+        /// Whether that is another repository, or a mirror of the caller's.
+        "Other" is_other: bool,
+        /// Whether it is an inventory. A repository does not tell which inventories import its jobs.
+        "Declared" is_declared: bool,
+        /// Whether a command that takes the app from its directory must leave the app's keys as they are.
+        "ProtectsKeys" protects_keys: bool,
+    }
+
     /// An app, or one of its stages.
     #[non_exhaustive]
     pub struct AppStatus {

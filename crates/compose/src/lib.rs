@@ -29,10 +29,10 @@ pub use budget::{MAX_PROJECT_BYTES, MAX_SERVICES};
 pub use build::Build;
 pub use directories::FileCopy;
 pub use extension::app_name;
+pub use floe_model::container::compose_secrets::split_version;
 use floe_model::{StringMap, container::image_details::ImageDetails};
 pub use options::Options;
 pub use project::{Loaded, convert, load, variable};
-pub use secret::split_version;
 pub use service::{MAX_KILL_TIMEOUT, template_name};
 use std::collections::{BTreeMap, BTreeSet};
 

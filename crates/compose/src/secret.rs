@@ -32,9 +32,3 @@ pub(crate) fn has_secret_option(line: &str) -> bool {
         name.starts_with("--") && !value.starts_with(['-', '$', '/']) && !value.starts_with("\"$") && is_secret(name, value)
     })
 }
-
-/// The name and number in the key of a released secret, such as `DB_PASSWORD_v2`.
-pub fn split_version(key: &str) -> Option<(&str, u32)> {
-    let (name, number) = key.rsplit_once("_v")?;
-    Some((name, number.parse().ok()?))
-}

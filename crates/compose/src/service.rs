@@ -158,7 +158,9 @@ impl<'a> Service<'a> {
         }
         task.push(config);
         if self.has_secret_block {
-            task.push(Block::labelled("secret", environment::SECRET_BLOCK).with("path", string(&self.variable.path)));
+            task.push(
+                Block::labelled("secret", floe_model::container::compose_secrets::SECRET_BLOCK).with("path", string(&self.variable.path)),
+            );
         }
         task.push(Block::map("env", self.env));
         self.templates.into_iter().for_each(|template| task.push(template));

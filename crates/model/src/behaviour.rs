@@ -94,6 +94,8 @@ behaviours! {
     TmpfsOptions "tmpfs-options": Format since 16 => "A Compose `tmpfs` loses its `uid`, `gid` and `exec`.";
     CsiBackups "csi-backups": Format since 17 =>
         "CSI volumes have no backups, and `floe deploy -upgrade` dumps with the old image's tools.";
+    StageTokens "stage-tokens": Format since 17 =>
+        "An app's token reaches every namespace whose name starts with `APP--`, and there are no tokens for previews.";
 
     Advice "advice": Cluster since 15 =>
         "`floe problems` exits with 0 if it lists only advice: `listen-failed`, `nixpkgs-outdated`, `raid-rebuilding` and `unit-failed`.";
@@ -112,6 +114,8 @@ behaviours! {
         "A task whose `restart` block has `mode = \"delay\"` may crash until its deployment's deadline before the release fails.";
     NewServiceOrder "new-service-order": Cluster since 17 except 15 =>
         "A new service without `depends_on` starts before the migration in every release, not only until the app's first successful one.";
+    OtherSourceKeys "other-source-keys": Cluster since 17 =>
+        "A command in the directory of another repository only warns before it replaces or deletes a key of the app's variables.";
 
     TaskDefaults "task-defaults": Job since 14 => "Tasks have floe's earlier defaults in place of those of Nomad and Docker.";
     PurgedRuns "purged-runs": Job since 16 => "Purging a periodic or parameterized job leaves its runs running.";

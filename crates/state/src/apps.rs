@@ -3,7 +3,7 @@
 use crate::{Command, State};
 use floe_model::{
     Job, JobKey, Namespace,
-    app::{Mount, mounts},
+    app::{Mount, STAGE_SEPARATOR, mounts},
     release::Release,
     stage::STAGE_KEY,
 };
@@ -161,6 +161,15 @@ impl State {
             Some(app) => Some(app.stage.clone()).filter(|stage| !stage.is_empty()),
             None => self.namespace(namespace)?.meta.contains_key(STAGE_KEY).then(|| namespace.to_string()),
         }
+    }
+
+    /// The namespaces that have the name of one of the app's stages, but another use: an operator's `shop--eu`, or the stage
+    /// `shop--demo` of an unnamed app.
+    pub fn stage_lookalikes(&self, app: &str) -> Vec<String> {
+        let prefix = format!("{app}{STAGE_SEPARATOR}");
+        let from_first = self.namespaces.range(Namespace::new(&prefix)..).map(|(name, _)| name);
+        let all = from_first.take_while(|name| name.as_str().starts_with(&prefix));
+        all.filter(|name| self.named_app(name).is_none_or(|own| own.name != app)).map(ToString::to_string).collect()
     }
 
     /// The jobs of a namespace, with their children.

@@ -23,6 +23,12 @@ pub(crate) enum AppCommand {
         /// Lifetime, such as 720h [default: no limit]
         #[arg(long, value_name = "DURATION", value_parser = Nanos::parse)]
         ttl: Option<Nanos>,
+        /// Limit the token to previews: it reaches neither production nor the other stages
+        #[arg(long)]
+        previews: bool,
+        /// How the names of the previews start
+        #[arg(long, value_name = "TEXT", default_value = "pr-", requires = "previews")]
+        prefix: String,
     },
 }
 

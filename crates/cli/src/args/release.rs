@@ -53,6 +53,9 @@ pub(crate) struct RollbackArgs {
     /// Release to restore [default: the last good one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) to: Option<u64>,
+    /// Keep the present secrets of a Compose project, in place of that release's
+    #[arg(long)]
+    pub(crate) keep_secrets: bool,
     #[command(flatten)]
     pub(crate) consent: super::app::ConsentArgs,
     /// Do not ask

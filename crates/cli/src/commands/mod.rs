@@ -31,6 +31,7 @@ mod node;
 mod node_meta;
 mod operator;
 mod origin;
+mod other_source;
 mod outage;
 mod plan;
 mod pool_scaling;
@@ -137,7 +138,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Eval(command) => block_on(rollout::eval::command(&client(global)?, &command)),
         Command::Namespace(command) => block_on(tenancy::namespace(&client(global)?, &command)),
         Command::Scaling { command } => block_on(scaling::command(&client(global)?, &command)),
-        Command::Var { command } => block_on(var::command(&client(global)?, &command)),
+        Command::Var { command } => block_on(var::command(global, &client(global)?, &command)),
         Command::Acl { command } => {
             block_on(acl::command(&client(global)?, &command, global.stage.as_deref().or(global.namespace.as_deref())))
         }

@@ -25,9 +25,13 @@ pub(super) fn commit(file: &Path) -> String {
 pub(super) fn source(file: &Path) -> Vec<(&'static str, String)> {
     let dir = file.parent().unwrap_or(Path::new("."));
     let Some(is_shallow) = git(dir, &["rev-parse", "--is-shallow-repository"]) else { return Vec::new() };
-    let remote = git(dir, &["config", "remote.origin.url"]).and_then(|url| remote_path(&url));
     let root = if is_shallow == "false" { git(dir, &["rev-list", "--max-parents=0", "--first-parent", "HEAD"]) } else { None };
-    vec![("repository", remote.unwrap_or_default()), ("root", root.unwrap_or_default())]
+    vec![("repository", remote(dir).unwrap_or_default()), ("root", root.unwrap_or_default())]
+}
+
+/// The path of the remote `origin`.
+pub(super) fn remote(dir: &Path) -> Option<String> {
+    git(dir, &["config", "remote.origin.url"]).and_then(|url| remote_path(&url))
 }
 
 /// A remote without its credentials, protocol and host, which differ between a laptop and CI. `None` for a directory.

@@ -1,7 +1,13 @@
 //! Which app a command is for: the one that it names, or that of the working directory.
 
-use super::{block_on, build, client, compose, connect::stated_namespace, scope, source};
-use crate::args::{Command, Global, JobCommand, VarCommand, image::ImageCommand, problems::SilenceCommand, release::AppArg};
+use super::{block_on, build, client, compose, connect::stated_namespace, other_source, scope, source};
+use crate::args::{
+    Command, Global, JobCommand, VarCommand, VolumeCommand,
+    app::AppCommand,
+    image::ImageCommand,
+    problems::SilenceCommand,
+    release::{AppArg, ReleasesCommand},
+};
 use anyhow::{Context, bail};
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
@@ -46,11 +52,40 @@ fn follows_directory(global: &Global, command: &Command) -> bool {
     }
 }
 
+/// Whether the command gets only the warning about an app of another source. Those that can replace keys check for themselves, and the
+/// others here name their app, or need no cluster.
+fn is_warned_of_source(command: &Command) -> bool {
+    match command {
+        Command::Var { command } => matches!(command, VarCommand::Get(_) | VarCommand::List { .. } | VarCommand::Lock(_)),
+        Command::App(AppCommand::Remove(_)) | Command::Job { command: JobCommand::Init(_) } => false,
+        Command::Volume { command: VolumeCommand::Init { .. } } => false,
+        Command::App(AppCommand::Status { app, .. } | AppCommand::Token { app, .. }) => app.app.is_none(),
+        Command::Rollback(args) => args.app.app.is_none(),
+        Command::Releases(args) => match &args.command {
+            Some(ReleasesCommand::Status { app, .. } | ReleasesCommand::Cancel(app) | ReleasesCommand::Retry { app, .. }) => {
+                app.app.is_none()
+            }
+            None => args.app.app.is_none(),
+        },
+        _ => true,
+    }
+}
+
 /// Selects the directory's app. Refuses `-stage` where it would be ignored, or would write to something other than a stage.
 pub(super) fn select(global: &mut Global, command: &Command) -> anyhow::Result<()> {
     if follows_directory(global, command) {
         let stated = stated_namespace(global);
         global.named_app = named_app().filter(|app| matches!(command, Command::Stage(_)) || stated.is_none_or(|stated| stated == *app));
+    }
+    // A command that cannot make its client says so itself, with its own exit code.
+    if global.named_app.is_some()
+        && is_warned_of_source(command)
+        && let Ok(client) = client(global)
+    {
+        block_on(async {
+            other_source::warn(global, &client).await;
+            Ok(())
+        })?;
     }
     match (&global.stage, &global.named_app, command) {
         (

@@ -3,8 +3,9 @@
 mod file;
 mod keys;
 
+use super::other_source;
 use crate::{
-    args::{ListFormat, VarCommand, VarFormat, VarGetArgs, VarPutArgs},
+    args::{Global, ListFormat, VarCommand, VarFormat, VarGetArgs, VarPutArgs},
     files::read_bounded,
     output::{self, REGION, Sink, View, either, row, table},
 };
@@ -22,18 +23,41 @@ const MAX_SPEC_BYTES: usize = floe_api::MAX_BODY_BYTES;
 /// HTTP status of a check-and-set or lock conflict.
 const CONFLICT: u16 = 409;
 
-pub(super) async fn command(client: &ApiClient, command: &VarCommand) -> anyhow::Result<View> {
+pub(super) async fn command(global: &Global, client: &ApiClient, command: &VarCommand) -> anyhow::Result<View> {
     match command {
-        VarCommand::Put(args) => put(client, args).await,
-        VarCommand::Set { path, items, detach } => keys::edit(client, path, &keys::to_set(path, items)?, *detach).await,
+        VarCommand::Put(args) => {
+            let request = request(args)?;
+            // A specification that states its namespace does not take it from the directory.
+            if request.namespace.is_empty() {
+                check_source(global, client, &request.path, |_| true).await?;
+            }
+            put(client, &request, args).await
+        }
+        VarCommand::Set { path, items, detach } => {
+            let edit = keys::to_set(path, items)?;
+            check_source(global, client, path, |key| edit.set.contains_key(key)).await?;
+            keys::edit(client, path, &edit, *detach).await
+        }
         VarCommand::Unset { path, keys, force } => {
+            check_source(global, client, path, |key| keys.contains(key)).await?;
             keys::edit(client, path, &VariableEdit { unset: keys.clone(), force: *force, ..VariableEdit::default() }, false).await
         }
         VarCommand::Get(args) => get(client, args).await,
         VarCommand::List { prefix, filter, out } => list(client, prefix.as_deref().unwrap_or(""), filter.as_deref(), *out).await,
         VarCommand::Init { file, out } => init(file.as_deref(), out),
         VarCommand::Lock(args) => Ok(View::default().exit(super::var_lock::command(client, args).await?)),
-        VarCommand::Purge { path, check_index } => purge(client, path, *check_index).await,
+        VarCommand::Purge { path, check_index } => {
+            check_source(global, client, path, |_| true).await?;
+            purge(client, path, *check_index).await
+        }
+    }
+}
+
+/// Variables have no history, so a key of another repository's app would be lost for good.
+async fn check_source(global: &Global, client: &ApiClient, path: &str, is_changed: impl Fn(&String) -> bool) -> anyhow::Result<()> {
+    match other_source::find(global, client).await? {
+        Some(other) => other.check_keys(client, path, is_changed).await,
+        None => Ok(()),
     }
 }
 
@@ -49,15 +73,14 @@ fn init(file: Option<&Path>, format: &str) -> anyhow::Result<View> {
     Ok(View::line(format!("Example variable specification written to {0}; store it with floe var put @{0}", file.display())))
 }
 
-async fn put(client: &ApiClient, args: &VarPutArgs) -> anyhow::Result<View> {
-    let request = request(args)?;
+async fn put(client: &ApiClient, request: &Variable, args: &VarPutArgs) -> anyhow::Result<View> {
     if !args.force && client.namespace().is_none_or(|name| name == floe_model::ids::DEFAULT_NAMESPACE) {
-        check_certificate(&request)?;
+        check_certificate(request)?;
     }
     let spec_index = (request.modify_index > 0).then_some(request.modify_index);
     let check_index = if args.force { None } else { args.check_index.or(spec_index) };
-    let warnings = keys::dropped_by(client, &request).await;
-    let mut written = client.put_variable(&request, check_index).await.map_err(explain_conflict)?;
+    let warnings = keys::dropped_by(client, request).await;
+    let mut written = client.put_variable(request, check_index).await.map_err(explain_conflict)?;
     if args.out.is_none() {
         written.items.values_mut().for_each(|value| *value = format!("(hidden, {} bytes)", value.len()));
     }

@@ -10,10 +10,8 @@ use crate::{
     secret::is_secret_name,
     split_version,
 };
+use floe_model::container::compose_secrets::SECRET_BLOCK;
 use std::borrow::Cow;
-
-/// The label of the task's `secret` block.
-pub(super) const SECRET_BLOCK: &str = "compose";
 
 impl Service<'_> {
     pub(super) fn environment(&mut self) -> Result<(), Error> {

@@ -12,6 +12,7 @@ mod source;
 
 pub use data::is_written;
 pub use ownership::{check_new_app, check_stage_ports};
+pub use source::{Relation, relation};
 
 use floe_model::{
     Job, JobId, Namespace,

@@ -29,7 +29,7 @@ pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Int
     let advice = if is_project { "x-floe.app or -app" } else { "app = \"NAME\"" };
     let first = if old.inventory.is_empty() { "" } else { "change it there, or " };
     let text = format!("it is deployed from another source, the {old}; {first}if this is a second app, give it another name with {advice}");
-    let gravity = if is_mirror(&old, new) || is_shallow_copy(state, app, &old, intent) {
+    let gravity = if is_copy(state, app, (&old, new), intent.commit) {
         // The original must not become the stranger when it deploys next.
         if !consent.take_over.contains(&app.name) {
             app.source = old;
@@ -39,6 +39,33 @@ pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Int
         Gravity::known(old.inventory.is_empty() && is_project && is_unrelated(&old, new))
     };
     Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), gravity })
+}
+
+/// How a repository relates to an app's source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// It is the source, or one of the two is unknown.
+    Same,
+    /// It is probably a mirror of the source.
+    Mirror,
+    /// The source is another repository.
+    Other,
+    /// The source is an inventory.
+    Declared,
+}
+
+/// The relation of the repository `own`, whose checkout is at `commit`, to the app's source.
+pub fn relation(state: &State, app: &App, own: &AppSource, commit: &str) -> Relation {
+    match app.source.is_same(own) {
+        _ if !app.source.inventory.is_empty() => Relation::Declared,
+        Some(false) if is_copy(state, app, (&app.source, own), commit) => Relation::Mirror,
+        Some(false) => Relation::Other,
+        Some(true) | None => Relation::Same,
+    }
+}
+
+fn is_copy(state: &State, app: &App, (old, new): (&AppSource, &AppSource), commit: &str) -> bool {
+    is_mirror(old, new) || is_shallow_copy(state, app, (old, new), commit)
 }
 
 /// Whether both have one first commit; `None` if one lacks it, as a shallow clone does.
@@ -56,10 +83,10 @@ fn is_below(mirror: &AppSource, original: &AppSource) -> bool {
 }
 
 /// A clone that cannot show its first commit has the app's history all the same if it deploys the commit of one of its releases.
-fn is_shallow_copy(state: &State, app: &App, old: &AppSource, intent: &Intent<'_>) -> bool {
-    let commit = hash(intent.commit);
+fn is_shallow_copy(state: &State, app: &App, (old, new): (&AppSource, &AppSource), commit: &str) -> bool {
+    let commit = hash(commit);
     let is_released = !commit.is_empty() && state.releases_of(&app.namespace, &app.name).any(|release| hash(&release.commit) == commit);
-    is_released && old.inventory.is_empty() && has_same_root(old, &app.source).is_none()
+    is_released && old.inventory.is_empty() && has_same_root(old, new).is_none()
 }
 
 /// A commit without the suffix that marks uncommitted changes.

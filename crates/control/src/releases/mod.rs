@@ -11,11 +11,13 @@ mod history;
 mod order;
 mod outcome;
 mod rollback;
+mod secrets;
 mod start;
 
 pub use history::{KEPT_RECORDS, KEPT_SPECS, rollback_target};
 pub use outcome::{START_DEADLINE, failed_before_migrating};
 pub use rollback::rollback;
+pub use secrets::{changed_secrets, keep_secrets};
 pub(crate) use start::without_limits;
 pub use start::{Deploy, begin, begin_reviewed, cancel, deploy, removal, retry, unrelated_running, urls};
 

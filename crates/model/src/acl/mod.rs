@@ -3,6 +3,7 @@
 //! A policy consists of its source text and the [`Rules`] parsed from it. A token names policies, whose rules merge into its
 //! [`Permissions`]. No type here holds a token's secret: tokens are looked up by its hash.
 
+pub mod app_policy;
 mod auth;
 pub(crate) mod pattern;
 mod permissions;

@@ -7,7 +7,7 @@ use super::{
     pattern::{closest_match, matches_glob, specificity},
     rules::{AreaRule, Capability, Level, MountCapability, PoolCapability, Rules, VariableCapability},
 };
-use crate::variable::kv;
+use crate::{app::STAGE_SEPARATOR, stage::volume_prefix, variable::kv};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A permission scope outside any namespace.
@@ -36,6 +36,8 @@ pub struct Permissions {
     own_variables: Vec<(String, String)>,
     /// The namespace whose Consul keys a task may read without a rule.
     own_keys: Option<String>,
+    /// Namespaces in which other permissions apply. See [`Permissions::except`].
+    exception: Option<Box<(BTreeSet<String>, Permissions)>>,
 }
 
 impl Permissions {
@@ -92,16 +94,35 @@ impl Permissions {
         self
     }
 
+    /// Applies `others` in these namespaces, and to the host volumes that a stage of such a name has. A denial would not do, because it
+    /// would override what the token's other policies grant there.
+    #[must_use]
+    pub fn except(self, namespaces: BTreeSet<String>, others: Self) -> Self {
+        Self { exception: Some(Box::new((namespaces, others))), ..self }
+    }
+
+    /// The permissions that apply in a namespace.
+    fn at(&self, namespace: &str) -> &Self {
+        self.exception.as_deref().filter(|(namespaces, _)| namespaces.contains(namespace)).map_or(self, |(_, others)| others)
+    }
+
+    /// Whether a rule is meant for this stage of the app. One such as `*` only happens to match it.
+    pub fn names_stage(&self, app: &str, namespace: &str) -> bool {
+        let prefix = format!("{app}{STAGE_SEPARATOR}");
+        self.at(namespace).namespaces.keys().any(|pattern| pattern.starts_with(&prefix) && matches_glob(pattern, namespace))
+    }
+
     /// Whether the capability is granted in a namespace.
     pub fn allows(&self, namespace: &str, required: Capability) -> bool {
-        closest_match(&self.namespaces, namespace).is_some_and(|granted| is_granted(granted, Capability::Deny, required))
+        closest_match(&self.at(namespace).namespaces, namespace).is_some_and(|granted| is_granted(granted, Capability::Deny, required))
     }
 
     /// Whether any capability is granted in a namespace.
     pub fn sees_namespace(&self, namespace: &str) -> bool {
-        match closest_match(&self.namespaces, namespace) {
+        let own = self.at(namespace);
+        match closest_match(&own.namespaces, namespace) {
             Some(granted) => !granted.contains(&Capability::Deny),
-            None => self
+            None => own
                 .variables
                 .iter()
                 .any(|((pattern, _), granted)| matches_glob(pattern, namespace) && !granted.contains(&VariableCapability::Deny)),
@@ -124,7 +145,7 @@ impl Permissions {
         if is_read && self.own_variables.iter().any(|(n, p)| n == namespace && p == path) {
             return true;
         }
-        let matching = self.variables.iter().filter(|((n, p), _)| matches_glob(n, namespace) && matches_glob(p, path));
+        let matching = self.at(namespace).variables.iter().filter(|((n, p), _)| matches_glob(n, namespace) && matches_glob(p, path));
         // Only a rule that names the keys overrides the implicit access. A rule for `*` was not written with them in mind.
         let is_own_key = is_read && path.starts_with(kv::PREFIX) && self.own_keys.as_deref() == Some(namespace);
         let matching = matching.filter(|((_, p), _)| !is_own_key || p.starts_with(kv::PREFIX));
@@ -139,7 +160,8 @@ impl Permissions {
 
     /// Whether a job may mount a host volume.
     pub fn allows_mount(&self, volume: &str, read_only: bool) -> bool {
-        let granted = closest_match(&self.host_volumes, volume);
+        let exception = self.exception.as_deref().filter(|(all, _)| all.iter().any(|name| volume.starts_with(&volume_prefix(name))));
+        let granted = closest_match(&exception.map_or(self, |(_, others)| others).host_volumes, volume);
         let allows = |required| granted.is_some_and(|granted| is_granted(granted, MountCapability::Deny, required));
         allows(MountCapability::ReadWrite) || read_only && allows(MountCapability::ReadOnly)
     }

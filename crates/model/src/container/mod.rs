@@ -2,6 +2,7 @@
 
 pub mod capabilities;
 pub mod compose;
+pub mod compose_secrets;
 pub mod image_details;
 pub(crate) mod legacy_network;
 pub mod logging;

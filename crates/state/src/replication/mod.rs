@@ -12,7 +12,8 @@ pub use plan::{Batch, MAX_BATCH_BYTES, MAX_BATCH_CHANGES, MAX_REPLICAS, Manifest
 
 use crate::{Digest, State};
 use floe_model::{
-    acl::{AclRole, Level, NamespaceRule, Permissions, Policy, Rules, Token},
+    acl::{AclRole, Level, NamespaceRule, Permissions, Policy, Rules, Token, app_policy},
+    behaviour::Behaviour,
     tenancy::NamespaceSpec,
 };
 use serde::{Deserialize, Serialize};
@@ -151,7 +152,15 @@ impl State {
             let closed = self.replicas_of(Kind::Namespace).filter(|replica| self.evades_restrictions(replica));
             denials.namespaces.extend(closed.map(|replica| (replica.object.name().to_owned(), deny.clone())));
         }
-        Permissions::from_rules(self.token_policies(token).into_iter().map(|policy| &policy.rules).chain([&denials]))
+        let policies = self.token_policies(token);
+        let permissions = Permissions::from_rules(policies.iter().map(|policy| &policy.rules).chain([&denials]));
+        let apps = policies.iter().filter_map(|policy| app_policy::app_of(&policy.name));
+        let lookalikes: BTreeSet<_> = apps.flat_map(|app| self.stage_lookalikes(app)).collect();
+        if lookalikes.is_empty() || self.keeps_old(Behaviour::StageTokens) {
+            return permissions;
+        }
+        let narrowed: Vec<_> = policies.into_iter().map(app_policy::outside_stages).collect();
+        permissions.except(lookalikes, Permissions::from_rules(narrowed.iter().chain([&denials])))
     }
 
     /// Whether an own namespace is in the way of this replica and lacks its restrictions on drivers, network modes or node pools.

@@ -4,13 +4,32 @@ import type { ComponentChildren, VNode } from "preact";
 import { get, put } from "../../api/client";
 import type { Schemas } from "../../api/types";
 import { Action } from "../../components/action";
-import { Ago, Badge, Card, Loaded } from "../../components/basics";
+import { Ago, Badge, Card, Loaded, Notice } from "../../components/basics";
 import { Table } from "../../components/table";
 import { command } from "../../lib/format";
 import { useResource } from "../../state/resource";
 import { links } from "../../state/router";
 
 type Release = Schemas["Release"];
+
+/** What the servers say against the rollback, such as the secrets of a Compose project that it changes. */
+function RollbackWarnings({ release }: { release: Release }): VNode {
+  const { App: app, Namespace: namespace, Number: number } = release;
+  const plan = useResource(`rollback ${namespace} ${app} ${number}`, () =>
+    put("/v1/release/{app}/rollback", { app, namespace }, { Number: number, DryRun: true }),
+  );
+  return (
+    <Loaded resource={plan}>
+      {({ Warnings }) =>
+        Warnings?.map((warning) => (
+          <Notice key={warning} tone="warn">
+            {warning}
+          </Notice>
+        ))
+      }
+    </Loaded>
+  );
+}
 
 function RollBack({ notice, release }: { notice: ComponentChildren; release: Release }): VNode {
   const { App: app, Namespace: namespace, Number: number } = release;
@@ -25,8 +44,9 @@ function RollBack({ notice, release }: { notice: ComponentChildren; release: Rel
       {notice}
       <p>All jobs of the app return to that release, and those added since are stopped.</p>
       <p>
-        <strong>Data is not rolled back:</strong> no migration runs, and volumes and variables stay as they are.
+        <strong>Data is not rolled back:</strong> no migration runs, and volumes and the keys of <code>floe var set</code> stay as they are.
       </p>
+      <RollbackWarnings release={release} />
     </Action>
   );
 }

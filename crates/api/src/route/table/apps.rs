@@ -11,8 +11,13 @@ routes! {
     App(name): Get "/v1/app/{name}", Namespace(Cap::ReadJob), Server,
         () => crate::apps::AppStatus, [blocking], apps::read(name).await;
 
+    /// Compare an app's [source](../reference/apps.md#sources) with the caller's `repository`, its first commit `root` and its present
+    /// `commit`. A stage without a source has that of its original.
+    CompareAppSource(name): Get "/v1/app/{name}/source", Namespace(Cap::ReadJob), Server,
+        () => crate::apps::SourceComparison, [query("repository root commit")], apps::compare_source(name).await;
+
     /// Create a named app in the namespace `NAME`, or its stage in `NAME--STAGE`, unless it exists. A new namespace for the app needs a
-    /// management token, and one for a stage needs `register-job` in the app's too.
+    /// management token, and one for a stage needs a rule that starts with `NAME--`, or `register-job` in the app's too.
     CreateApp(name): Put "/v1/app/{name}", Namespace(Cap::RegisterJob), Server,
         () => Value, [query("take_over:list")], apps::create(name).await;
 

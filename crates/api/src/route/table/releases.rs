@@ -30,6 +30,11 @@ routes! {
     RollBack(app): Put "/v1/release/{app}/rollback", Namespace(Cap::RevertJob), Server,
         crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")], releases::rollback(app).await;
 
+    /// Roll back as above, but let the services of a Compose project keep the present values of their secrets.
+    RollBackKeepingSecrets(app): Put "/v1/release/{app}/rollback/keep-secrets", Namespace(Cap::RevertJob), Server,
+        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")],
+        releases::rollback_keeping_secrets(app).await;
+
     /// Repeat the app's last deploy, if it did not succeed, with its migrations.
     RetryRelease(app): Put "/v1/release/{app}/retry", Namespace(Cap::RegisterJob), Server,
         crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")], releases::retry(app).await;

@@ -27,7 +27,9 @@ pub(super) async fn command(global: &Global, command: &AppCommand) -> anyhow::Re
             View::json_or(*json, &app, |app| describe(app).then(problems::section(&open)))
         }
         AppCommand::Remove(args) => remove::command(global, args).await,
-        AppCommand::Token { app, ttl } => token::command(global, app, ttl.unwrap_or_default()).await,
+        AppCommand::Token { app, ttl, previews, prefix } => {
+            token::command(global, app, ttl.unwrap_or_default(), previews.then_some(prefix)).await
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::contents::{Contents, listing, names};
 use crate::{
     args::{Global, app::RemoveArgs},
-    commands::{monitor::wait_until_stopped, origin, project, release, rollout::confirm},
+    commands::{monitor::wait_until_stopped, origin, other_source, project, release, rollout::confirm},
     output::{self, Progress, View},
 };
 use anyhow::{Context, ensure};
@@ -21,6 +21,11 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
     }
     let app = super::read(&selected).await?;
     let contents = Contents::of_app(client, &app).await?;
+    if args.app.app.is_none()
+        && let Some(other) = other_source::find(global, client).await?
+    {
+        other.check((args.delete_data && !contents.variables.is_empty()).then_some("the variables"))?;
+    }
     let mut stages = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
     stages.retain(|other| app.stage.is_empty() && !other.stage.is_empty() && other.name == *name && other.is_named == app.is_named);
     let stages = listing("Kept the stages", stages.iter().map(|other| other.stage.as_str()));

@@ -3,7 +3,7 @@
 use crate::{
     args::{Global, release::AppArg},
     commands::{project, scope},
-    output::View,
+    output::{self, View},
 };
 use anyhow::{bail, ensure};
 use floe_api::{
@@ -12,10 +12,15 @@ use floe_api::{
     route::endpoint,
     types::{AclPolicy, AclToken},
 };
-use floe_model::{Nanos, app::STAGE_SEPARATOR};
+use floe_model::{Nanos, acl::app_policy, app::STAGE_SEPARATOR, behaviour::Behaviour, stage};
 use std::collections::BTreeSet;
 
-pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos) -> anyhow::Result<View> {
+/// `previews` limits the token to the stages whose names start with it.
+pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos, previews: Option<&str>) -> anyhow::Result<View> {
+    if let Some(prefix) = previews {
+        let is_valid = !prefix.is_empty() && stage::check_name(&format!("{prefix}1")).is_ok();
+        ensure!(is_valid, "-prefix: write the start of a stage's name, in lower-case letters, digits and dashes, such as pr-");
+    }
     ensure!(global.stage.is_none(), "the token is for the app and all its stages: leave out -stage");
     let selected = project::require(global, arg).await?;
     let project::Selected { client, name } = &selected;
@@ -29,27 +34,40 @@ pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos) -> anyhow
          and move its data: see \"Naming an existing app\" in the manual"
     );
     ensure!(app.stage.is_empty(), "the token is for the app and all its stages, but {name:?} is a stage");
-    let prefix = format!("{name}{STAGE_SEPARATOR}");
-    let apps = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
-    for namespace in client.call(endpoint::Namespaces, &[("prefix", prefix.clone())], &()).await?.value {
-        if !apps.iter().any(|stage| stage.is_named && stage.namespace == namespace.name) {
-            bail!("the token would also cover the namespace {:?}, which is no stage of the app", namespace.name);
-        }
+    if client.call(endpoint::UpgradeStatus, &[], &()).await?.value.cluster_version < Behaviour::StageTokens.since() {
+        ensure!(previews.is_none(), "-previews needs all servers to be upgraded, and the upgrade to be final");
+        refuse_lookalikes(client, name).await?;
     }
     let policy = AclPolicy {
-        name: policy_name(name),
+        name: app_policy::name(name, previews),
         description: "Written by floe app token".to_owned(),
-        rules: rules(&app, &prefix),
+        rules: rules(&app, previews),
         ..AclPolicy::default()
     };
     client.call(endpoint::PutAclPolicy(policy.name.clone()), &[], &policy).await?;
-    let request = AclToken { name: format!("{name} CI"), policies: vec![policy.name], expiration_ttl: ttl, ..AclToken::default() };
+    let purpose = if previews.is_some() { "previews" } else { "CI" };
+    let request = AclToken { name: format!("{name} {purpose}"), policies: vec![policy.name], expiration_ttl: ttl, ..AclToken::default() };
     let token = client.call(endpoint::CreateAclToken, &[], &request).await?.value;
+    if let Some(prefix) = previews {
+        output::note(&format!(
+            "The token reaches only the stages {prefix}*. Do not give those production's secrets, or its data with -from."
+        ));
+    }
     Ok(View::line(token.secret_id).note(format!("Store this as FLOE_TOKEN. To revoke it: floe acl token delete {}", token.accessor_id)))
 }
 
-fn policy_name(app: &str) -> String {
-    format!("floe-app-{app}")
+/// Earlier servers apply the pattern for stages to every namespace that matches it.
+async fn refuse_lookalikes(client: &ApiClient, app: &str) -> anyhow::Result<()> {
+    let apps = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
+    for namespace in client.call(endpoint::Namespaces, &[("prefix", format!("{app}{STAGE_SEPARATOR}"))], &()).await?.value {
+        if !apps.iter().any(|stage| stage.is_named && stage.namespace == namespace.name) {
+            bail!(
+                "until the upgrade is final, the token would also cover the namespace {:?}, which is no stage of the app",
+                namespace.name
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Names the tokens that outlive a deleted app, if the caller may list them. They would also deploy a new app of that name.
@@ -59,19 +77,24 @@ pub(super) async fn remaining(client: &ApiClient, app: &str) -> Result<View, Api
         Err(ApiError::Refused { status: 400 | 403, .. }) => Vec::new(),
         listed => listed?.value,
     };
-    let own = tokens.iter().filter(|token| token.policies.contains(&policy_name(app)));
+    let own = tokens.iter().filter(|token| token.policies.iter().any(|name| app_policy::app_of(name) == Some(app)));
     Ok(own.map(|token| View::line(format!("Kept a CI token. To revoke it: floe acl token delete {}", token.accessor_id))).collect())
 }
 
-fn rules(app: &AppStatus, stage_prefix: &str) -> String {
+fn rules(app: &AppStatus, previews: Option<&str>) -> String {
     const WRITE: &str = "policy = \"write\"";
     const VARIABLES: &str = "variables {\n    path \"*\" { capabilities = [\"read\", \"write\", \"list\", \"destroy\"] }\n  }";
-    let mut rules = format!("namespace {:?} {{\n  {WRITE}\n  {VARIABLES}\n}}\n", app.name);
-    rules += &format!("namespace \"{stage_prefix}*\" {{\n  {WRITE}\n  capabilities = [\"host-volume-delete\"]\n  {VARIABLES}\n}}\n");
-    // A name with other characters could be a pattern, or an expression.
-    let is_plain = |name: &String| name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
-    let own = app.volumes.iter().filter(|volume| !volume.is_named).map(|volume| volume.name.trim_end_matches("[0]").to_owned());
-    for name in own.filter(is_plain).chain([format!("{stage_prefix}*")]).collect::<BTreeSet<_>>() {
+    let stages = format!("{}{STAGE_SEPARATOR}{}*", app.name, previews.unwrap_or_default());
+    let (mut rules, mut volumes) = (String::new(), BTreeSet::from([stages.clone()]));
+    if previews.is_none() {
+        rules += &format!("namespace {:?} {{\n  {WRITE}\n  {VARIABLES}\n}}\n", app.name);
+        // A name with other characters could be a pattern, or an expression.
+        let is_plain = |name: &String| name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+        let own = app.volumes.iter().filter(|volume| !volume.is_named).map(|volume| volume.name.trim_end_matches("[0]").to_owned());
+        volumes.extend(own.filter(is_plain));
+    }
+    rules += &format!("namespace {stages:?} {{\n  {WRITE}\n  capabilities = [\"host-volume-delete\"]\n  {VARIABLES}\n}}\n");
+    for name in volumes {
         rules += &format!("host_volume {name:?} {{ {WRITE} }}\n");
     }
     rules

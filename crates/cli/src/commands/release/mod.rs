@@ -23,7 +23,7 @@ use crate::{
     },
     output::{self, View, or_dash, pairs, row, table},
 };
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use floe_api::{ApiClient, releases::RepeatRequest, route::endpoint};
 use floe_model::release::{Release, ReleaseJob, StepStatus};
 use std::{collections::BTreeSet, process::ExitCode};
@@ -88,12 +88,23 @@ pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Re
     let consent = scope::consent(&args.consent);
     output::line(format!("Rolling back app {app:?} in {}", target(global, client)?));
     let request = RepeatRequest { number: args.to.unwrap_or(0), person: person(), dry_run: true };
-    let planned = client.call(endpoint::RollBack(app.clone()), &consent, &request).await?.value;
+    let send = async |request: &RepeatRequest| {
+        if !args.keep_secrets {
+            return Ok(client.call(endpoint::RollBack(app.clone()), &consent, request).await?.value);
+        }
+        match client.call(endpoint::RollBackKeepingSecrets(app.clone()), &consent, request).await {
+            Err(error) if error.is_unsupported() => {
+                bail!("the servers are too old for -keep-secrets: upgrade them, or deploy the earlier commit")
+            }
+            sent => Ok(sent?.value),
+        }
+    };
+    let planned = send(&request).await?;
     let number = planned.release.restores;
     summarize(&planned).warnings(&planned.warnings).print();
-    output::line("Data is not rolled back: no migration runs, and volumes and variables stay as they are.");
+    output::line("Data is not rolled back: no migration runs, and volumes and the keys of floe var set stay as they are.");
     ensure!(args.yes || confirm(&format!("Restore release {number}{}?", summary::of_commit(&planned.release)))?, "cancelled");
-    let release = client.call(endpoint::RollBack(app), &consent, &RepeatRequest { number, dry_run: false, ..request }).await?.value.release;
+    let release = send(&RepeatRequest { number, dry_run: false, ..request }).await?.release;
     if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief, &[]).await }
 }
 

@@ -6,6 +6,7 @@ mod ownership;
 mod releases;
 mod secrets;
 mod stages;
+mod teams;
 
 use crate::{
     agent::{Agent, AgentBuilder},

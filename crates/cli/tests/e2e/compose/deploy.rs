@@ -91,9 +91,49 @@ fn a_project_keeps_its_data_and_addresses_through_updates_and_a_rollback() {
         wait_for("p2 upload\nfirst\nfirst\nsecond\n");
         assert_eq!(lookup(), address);
 
-        site.sh("shop", "floe rollback -yes").ok();
+        site.sh("shop", "floe rollback -yes").fails(0, &["app: the secret DB_PASSWORD returns to its value of release", "-keep-secrets"]);
         wait_for("p1 upload\nfirst\nfirst\nsecond\nfirst\n");
         assert_eq!(site.sh("shop", "floe console shop-app -- cat /site/both").ok(), "app\n");
+    });
+}
+
+#[test]
+fn a_rollback_can_keep_the_present_secrets() {
+    world(|world| {
+        let site = Site::start(world);
+        let deploy = |version: u32, more: &str| {
+            let keys = format!("environment: [V={version}, DB_PASSWORD, 'URL=db://a:${{DB_PASSWORD}}@db', {more}], secrets: [key]");
+            site.write("shop", &format!("services: {{ web: {{ BASE, {keys} }} }}\nsecrets: {{ key: {{ file: ./key }} }}"));
+            write_project(world, "shop", &[(".env", &format!("DB_PASSWORD=p{version}")), ("key", &format!("k{version}"))]);
+            site.sh("shop", "floe deploy").ok();
+        };
+        deploy(1, "OLD_TOKEN=old");
+        deploy(2, "NEW_TOKEN=new");
+        let kept = site.sh("shop", "floe rollback -yes -keep-secrets");
+        assert_contains(&kept.stderr, &["OLD_TOKEN has no present value", "NEW_TOKEN is taken away"]);
+        assert!(!kept.stderr.contains("returns to"), "{kept:#?}");
+        kept.ok();
+        let values = || site.exec("shop-web", "echo $V $DB_PASSWORD $URL $OLD_TOKEN $NEW_TOKEN $(cat /run/secrets/key)");
+        assert_eq!(values(), "1 p2 db://a:p2@db old k2\n");
+        site.sh("shop", "floe rollback -yes -to 1").fails(0, &["DB_PASSWORD returns", "URL returns", "key returns"]);
+        assert_eq!(values(), "1 p1 db://a:p1@db old k1\n");
+    });
+}
+
+#[test]
+fn a_second_replica_leaves_the_first_running() {
+    world(|world| {
+        let site = Site::start(world);
+        let deploy = |keys: &str| {
+            site.write("shop", &format!("services: {{ web: {{ BASE, restart: always, expose: [80], {keys} }} }}"));
+            site.sh("shop", "floe deploy").ok();
+            site.live()
+        };
+        let (one, two) = (deploy("scale: 1"), deploy("scale: 2"));
+        assert!(two.len() == 2 && two.contains(&one[0]), "{one:?} {two:?}");
+        let single = deploy("scale: 1");
+        assert_eq!(site.exec("shop-web", "busybox hostname"), "web\n");
+        assert!(!deploy("scale: 2, hostname: other").contains(&single[0]));
     });
 }
 

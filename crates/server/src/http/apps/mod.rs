@@ -1,9 +1,11 @@
 //! App endpoints.
 
 mod nodes;
+mod source;
 mod status;
 
 pub(super) use nodes::compose_nodes;
+pub(super) use source::compare_source;
 
 use super::{
     Ctx,
@@ -16,6 +18,7 @@ use floe_control::{apps::check_new_app, releases::rollback_target};
 use floe_model::{
     acl::Capability,
     app::{self, APPS_SINCE, MAX_NAMESPACE_BYTES, STAGE_SEPARATOR},
+    behaviour::Behaviour,
     stage,
 };
 use floe_state::{
@@ -80,7 +83,11 @@ pub(super) async fn create(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
         if state.named_app(&original).is_none() {
             return Err(ctx.principal.denied(&format!("a management token, to create the namespace of app {name:?}")));
         }
-        ctx.check_capability(&original, Capability::RegisterJob)?;
+        // A stage copies the app's restrictions, so a token for its stages need not reach production.
+        let is_for_stages = ctx.principal.has_permission(|permissions| permissions.names_stage(&name, app.namespace.as_str()));
+        if !is_for_stages || state.keeps_old(Behaviour::StageTokens) {
+            ctx.check_capability(&original, Capability::RegisterJob)?;
+        }
     }
     Reply::written(&json!({}), ctx.write(AppChange::Create(app).into()).await?.0)
 }

@@ -76,21 +76,32 @@ pub(super) async fn read(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn rollback(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
+    repeat(ctx, app, restoration).await
+}
+
+pub(super) async fn rollback_keeping_secrets(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
     repeat(ctx, app, |state, latest, number| {
-        let Release { namespace, app, .. } = latest;
-        let target = match number {
-            0 => releases::rollback_target(state, namespace, app)
-                .ok_or_else(|| format!("app {app:?} has no earlier good release: deploy a corrected version, or see floe job history"))?,
-            _ => state.release(namespace, app, number).ok_or_else(|| format!("app {app:?} has no release {number}: see floe releases"))?,
-        };
-        match target.status {
-            _ if target.is_removal() => Err(format!("release {number} removed the app: run floe app remove")),
-            ReleaseStatus::Successful if !target.is_expired => Ok(releases::rollback(state, target)),
-            ReleaseStatus::Successful => Err(format!("the jobs of release {number} are no longer kept: deploy its commit")),
-            status => Err(format!("the status of release {number} is {status}: only a successful one can be restored")),
-        }
+        let mut new = restoration(state, latest, number)?;
+        releases::keep_secrets(state, &mut new);
+        Ok(new)
     })
     .await
+}
+
+/// The rollback to release `number` of the app of `latest`; with 0, to its last good one.
+fn restoration(state: &State, latest: &Release, number: u64) -> Result<Release, String> {
+    let Release { namespace, app, .. } = latest;
+    let target = match number {
+        0 => releases::rollback_target(state, namespace, app)
+            .ok_or_else(|| format!("app {app:?} has no earlier good release: deploy a corrected version, or see floe job history"))?,
+        _ => state.release(namespace, app, number).ok_or_else(|| format!("app {app:?} has no release {number}: see floe releases"))?,
+    };
+    match target.status {
+        _ if target.is_removal() => Err(format!("release {number} removed the app: run floe app remove")),
+        ReleaseStatus::Successful if !target.is_expired => Ok(releases::rollback(state, target)),
+        ReleaseStatus::Successful => Err(format!("the jobs of release {number} are no longer kept: deploy its commit")),
+        status => Err(format!("the status of release {number} is {status}: only a successful one can be restored")),
+    }
 }
 
 pub(super) async fn retry(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
@@ -153,6 +164,9 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
         }
         let owner = new.specs().find_map(|job| floe_model::declared::owner_of(&job.meta)).filter(|_| new.restores != 0);
         warnings.extend(owner.map(|owner| format!("the app is declared by {owner:?}: revert that too, or it may be released again")));
+        if new.restores != 0 {
+            warnings.extend(releases::changed_secrets(state, &new));
+        }
         // The caller's permissions, the namespace's rules and the secrets must still allow the jobs.
         for mut job in new.jobs.iter().filter(|job| !job.status.is_done()).filter_map(|job| job.spec.clone()) {
             ctx.check_mounts(&job)?;
