@@ -8,6 +8,7 @@
   root,
   modules,
   jobs,
+  keepsOld,
   nixpkgs',
   specialArgs,
 }:

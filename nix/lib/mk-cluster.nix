@@ -16,9 +16,21 @@
   nixpkgs' ? nixpkgs,
   # For those modules, and for `jobs`.
   specialArgs ? { },
+  # The version whose defaults the flake has. Without it, the flake keeps those of 0b91ab73 (docs/reference/upgrades.md).
+  flakeVersion ? null,
 }:
 let
   inherit (nixpkgs') lib;
+  behaviours = import ./behaviours.nix;
+  # Whether the flake has the old behaviour of this name.
+  keepsOld =
+    name:
+    if flakeVersion == null then
+      behaviours.since ? ${name} || throw "invariant: ${name} is in behaviours.nix"
+    else if builtins.isInt flakeVersion && flakeVersion >= 17 && flakeVersion <= behaviours.latest then
+      flakeVersion < behaviours.since.${name}
+    else
+      throw "mkCluster: flakeVersion is ${builtins.toJSON flakeVersion}, and this floe knows 17 to ${toString behaviours.latest}";
   read = if builtins.isAttrs inventory then inventory else import inventory;
   checked = import ./regions.nix (import ./inventory.nix) read;
   valid =
@@ -37,6 +49,7 @@ let
         root
         modules
         jobs
+        keepsOld
         nixpkgs'
         ;
       specialArgs = args // specialArgs;

@@ -17,6 +17,8 @@ pub enum Scope {
     Value,
     /// A command whose `FLOE_COMPAT` names a release before the row's version.
     Script,
+    /// A flake whose `flakeVersion` is before the row's version, or missing.
+    Flake,
 }
 
 impl Scope {
@@ -28,6 +30,7 @@ impl Scope {
             Self::Job => "job",
             Self::Value => "value",
             Self::Script => "script",
+            Self::Flake => "flake",
         }
     }
 }
@@ -144,6 +147,12 @@ behaviours! {
     SshKeyCheck "ssh-key-check": Script since 16 => "`cluster apply` only warns if the installed system may not accept your SSH key.";
     UnchangedJobHealth "unchanged-job-health": Script since 16 =>
         "`deploy`, `rollback` and `releases` exit with 0 after a successful release, even if an unchanged job is down.";
+
+    FlakeFindings "flake-findings": Flake since 17 =>
+        "`nix flake check` and `floe cluster apply` only warn of a job that cannot run on the hosts, and of a cluster without SSH keys.";
+    JobSystems "job-systems": Flake since 17 =>
+        "All jobs are built for the system of the first client by name, without a constraint to it.";
+    RehearsalSkips "rehearsal-skips": Flake since 17 => "A rehearsal only warns of a job that it leaves out although `skip` does not name it.";
 }
 
 impl Behaviour {

@@ -10,11 +10,16 @@ const PAGE: &str = "docs/reference/upgrades.md";
 const END: &str = "<!-- End of the generated table. -->";
 /// The cluster version of the first release.
 const FIRST_VERSION: u32 = 12;
+/// The first version that the templates have written into flake.nix.
+const FIRST_FLAKE_VERSION: u32 = 17;
 
 /// The values of `FLOE_COMPAT`, or the cluster versions, that have the old behaviour.
 fn holders(row: Behaviour) -> String {
     let holders: Vec<_> = if row.scope() == Scope::Script {
         RELEASES.iter().filter(|(_, version)| row.is_old_at(*version)).map(|(name, _)| format!("`{name}`")).collect()
+    } else if row.scope() == Scope::Flake {
+        let stated = (FIRST_FLAKE_VERSION..=CLUSTER_VERSION).filter(|version| row.is_old_at(*version));
+        std::iter::once("none".to_owned()).chain(stated.map(|version| version.to_string())).collect()
     } else {
         (FIRST_VERSION..=CLUSTER_VERSION).filter(|version| row.is_old_at(*version)).map(|version| version.to_string()).collect()
     };
@@ -26,6 +31,7 @@ fn table(scope: Scope) -> String {
     let column = match scope {
         Scope::Format => "At cluster version",
         Scope::Script => "`FLOE_COMPAT`",
+        Scope::Flake => "`flakeVersion`",
         _ => "Created at version",
     };
     let rows = Behaviour::ALL.iter().filter(|row| row.scope() == scope);
@@ -44,4 +50,15 @@ fn tables_are_current() {
         page = format!("{before}{start}\n\n{}\n\n{END}{after}", table(scope));
     }
     assert_current(PAGE, &page);
+}
+
+#[test]
+fn the_rows_for_nix_are_current() {
+    let rows = Behaviour::ALL.iter().filter(|row| row.scope() == Scope::Flake);
+    let lines: Vec<_> = rows.map(|row| format!("    {} = {};\n", row.name(), row.since())).collect();
+    let head = "# Generated from crates/model/src/behaviour.rs: the newest flakeVersion, and that from which each new behaviour applies.";
+    assert_current(
+        "nix/lib/behaviours.nix",
+        &format!("{head}\n{{\n  latest = {CLUSTER_VERSION};\n  since = {{\n{}  }};\n}}\n", lines.concat()),
+    );
 }

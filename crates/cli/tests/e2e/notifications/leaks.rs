@@ -127,7 +127,8 @@ fn no_failure_publishes_a_secret() {
             world.floe(&["deploy", file.to_str().unwrap()]).ok();
             file
         };
-        let (fail, warn) = (["/bin/sh", "-c", "cat /secrets/k >&2; exit 2"], ["/bin/sh", "-c", "echo floe-warning: $(cat /secrets/k) >&2; echo row"]);
+        let (fail, warn) =
+            (["/bin/sh", "-c", "cat /secrets/k >&2; exit 2"], ["/bin/sh", "-c", "echo floe-warning: $(cat /secrets/k) >&2; echo row"]);
         let file = database(json!({ "Schedule": "manual", "Before": fail }));
         world.floe(&["volume", "backup", "data"]).fails(1, &["[redacted]"]);
         world.floe(&["deploy", "-backup", file.to_str().unwrap()]).fails(2, &[]);

@@ -1,0 +1,9 @@
+# Generated from crates/model/src/behaviour.rs: the newest flakeVersion, and that from which each new behaviour applies.
+{
+  latest = 17;
+  since = {
+    flake-findings = 17;
+    job-systems = 17;
+    rehearsal-skips = 17;
+  };
+}
