@@ -23,6 +23,8 @@ wire! {
         "Source" source: String,
         /// Whether that is another repository, or a mirror of the caller's.
         "Other" is_other: bool,
+        /// Whether it is probably a mirror.
+        "Mirror" is_mirror: bool,
         /// Whether it is an inventory. A repository does not tell which inventories import its jobs.
         "Declared" is_declared: bool,
         /// Whether a command that takes the app from its directory must leave the app's keys as they are.

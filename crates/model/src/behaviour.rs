@@ -118,7 +118,7 @@ behaviours! {
     NewServiceOrder "new-service-order": Cluster since 17 except 15 =>
         "A new service without `depends_on` starts before the migration in every release, not only until the app's first successful one.";
     OtherSourceKeys "other-source-keys": Cluster since 17 =>
-        "A command in the directory of another repository only warns before it replaces or deletes a key of the app's variables.";
+        "A command in the directory of another repository only warns before it replaces or deletes a key of the app's variables, or the app's data.";
 
     TaskDefaults "task-defaults": Job since 14 => "Tasks have floe's earlier defaults in place of those of Nomad and Docker.";
     PurgedRuns "purged-runs": Job since 16 => "Purging a periodic or parameterized job leaves its runs running.";

@@ -48,7 +48,9 @@ pub(super) async fn warn(global: &Global, client: &ApiClient) {
 
 impl OtherSource {
     fn warn(&self) {
-        if self.found.is_other {
+        if self.found.is_mirror {
+            output::warning(&format!("{}, of which this repository seems to be a copy", self.fact()));
+        } else if self.found.is_other {
             output::warning(&format!("{}; if this is a second app, give it another name in its file", self.fact()));
         }
     }

@@ -52,20 +52,19 @@ fn follows_directory(global: &Global, command: &Command) -> bool {
     }
 }
 
-/// Whether the command gets only the warning about an app of another source. Those that can replace keys check for themselves, and the
-/// others here name their app, or need no cluster.
-fn is_warned_of_source(command: &Command) -> bool {
+/// Whether the command gets only the warning about the directory's app, `own`, having another source. Those that can replace keys check
+/// for themselves, and the others here name another app, or need no cluster.
+fn is_warned_of_source(command: &Command, own: &str) -> bool {
+    let is_own = |arg: &AppArg| arg.app.as_ref().is_none_or(|name| name == own);
     match command {
         Command::Var { command } => matches!(command, VarCommand::Get(_) | VarCommand::List { .. } | VarCommand::Lock(_)),
         Command::App(AppCommand::Remove(_)) | Command::Job { command: JobCommand::Init(_) } => false,
         Command::Volume { command: VolumeCommand::Init { .. } } => false,
-        Command::App(AppCommand::Status { app, .. } | AppCommand::Token { app, .. }) => app.app.is_none(),
-        Command::Rollback(args) => args.app.app.is_none(),
+        Command::App(AppCommand::Status { app, .. } | AppCommand::Token { app, .. }) => is_own(app),
+        Command::Rollback(args) => is_own(&args.app),
         Command::Releases(args) => match &args.command {
-            Some(ReleasesCommand::Status { app, .. } | ReleasesCommand::Cancel(app) | ReleasesCommand::Retry { app, .. }) => {
-                app.app.is_none()
-            }
-            None => args.app.app.is_none(),
+            Some(ReleasesCommand::Status { app, .. } | ReleasesCommand::Cancel(app) | ReleasesCommand::Retry { app, .. }) => is_own(app),
+            None => is_own(&args.app),
         },
         _ => true,
     }
@@ -78,8 +77,7 @@ pub(super) fn select(global: &mut Global, command: &Command) -> anyhow::Result<(
         global.named_app = named_app().filter(|app| matches!(command, Command::Stage(_)) || stated.is_none_or(|stated| stated == *app));
     }
     // A command that cannot make its client says so itself, with its own exit code.
-    if global.named_app.is_some()
-        && is_warned_of_source(command)
+    if global.named_app.as_ref().is_some_and(|own| is_warned_of_source(command, own))
         && let Ok(client) = client(global)
     {
         block_on(async {

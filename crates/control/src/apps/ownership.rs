@@ -187,8 +187,10 @@ pub(super) fn conflicts(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Ob
             } else {
                 format!(" in namespace {:?}", other.namespace)
             };
+            let is_shared = matches!((&resource, gravity), (Resource::Service(_), Gravity::Guess));
+            let effect = if is_shared { " too, so its callers reach both apps" } else { "" };
             found.push(Objection {
-                text: format!("{taken} belongs to app {:?}{rest}", other.name),
+                text: format!("{taken} belongs to app {:?}{effect}{rest}", other.name),
                 permit: Permit::TakeOver(other.name.clone()),
                 gravity,
             });

@@ -10,6 +10,9 @@ use floe_state::{
 /// Gives the app its new source, and objects if it had another.
 pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Intent<'_>, consent: &Consent) -> Option<Objection> {
     let old = std::mem::replace(&mut app.source, new.clone());
+    if old == AppSource::default() && !app.stage.is_empty() {
+        return first_deploy_of_stage(state, app, intent);
+    }
     if old.is_same(new) != Some(false) {
         if new.repository.is_empty() {
             app.source.repository = old.repository;
@@ -28,8 +31,10 @@ pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Int
     let is_project = members.iter().flat_map(|job| &job.task_groups).any(is_compose);
     let advice = if is_project { "x-floe.app or -app" } else { "app = \"NAME\"" };
     let first = if old.inventory.is_empty() { "" } else { "change it there, or " };
-    let text = format!("it is deployed from another source, the {old}; {first}if this is a second app, give it another name with {advice}");
+    let mut text =
+        format!("it is deployed from another source, the {old}; {first}if this is a second app, give it another name with {advice}");
     let gravity = if is_copy(state, app, (&old, new), intent.commit) {
+        text = format!("it is deployed from another source, the {old}, of which this repository seems to be a copy");
         // The original must not become the stranger when it deploys next.
         if !consent.take_over.contains(&app.name) {
             app.source = old;
@@ -39,6 +44,16 @@ pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Int
         Gravity::known(old.inventory.is_empty() && is_project && is_unrelated(&old, new))
     };
     Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), gravity })
+}
+
+/// A new stage from another repository than production's may be a fork's preview, or belong to a second team's app of the same name.
+fn first_deploy_of_stage(state: &State, stage: &App, intent: &Intent<'_>) -> Option<Objection> {
+    let production = state.named_app(&stage.name.as_str().into())?;
+    (relation(state, production, &stage.source, intent.commit) == Relation::Other).then(|| Objection {
+        text: format!("the app is deployed from another source, the {}; if this is a second app, give it another name", production.source),
+        permit: Permit::TakeOver(stage.name.clone()),
+        gravity: Gravity::Guess,
+    })
 }
 
 /// How a repository relates to an app's source.

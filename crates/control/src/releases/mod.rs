@@ -53,7 +53,8 @@ pub fn advance(state: &State, release: &Release, now: Timestamp) -> Option<Relea
             }
             Some(ended) => {
                 let error = crate::volumes::error_without_output(&ended.error, ended.failed_phase);
-                return Some(fail_backup(release, volume, &format!("{} {error}{}", ended.status, ended.outage)));
+                let status = if ended.status == OperationStatus::Failed { String::new() } else { format!("{} ", ended.status) };
+                return Some(fail_backup(release, volume, &format!("{status}{error}{}", ended.outage)));
             }
             None => {}
         }

@@ -21,10 +21,10 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
     }
     let app = super::read(&selected).await?;
     let contents = Contents::of_app(client, &app).await?;
-    if args.app.app.is_none()
+    if global.named_app.as_ref() == Some(name)
         && let Some(other) = other_source::find(global, client).await?
     {
-        other.check((args.delete_data && !contents.variables.is_empty()).then_some("the variables"))?;
+        other.check(args.delete_data.then_some("the data"))?;
     }
     let mut stages = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
     stages.retain(|other| app.stage.is_empty() && !other.stage.is_empty() && other.name == *name && other.is_named == app.is_named);

@@ -57,6 +57,26 @@ pub(super) fn shared(project: &Project, stage: &str, staged: &Conversion) -> Vec
     warnings
 }
 
+/// Whether one of the jobs, given as JSON, reads the key.
+fn is_read_by(jobs: &str, key: &str) -> bool {
+    [' ', '}'].iter().any(|end| jobs.contains(&format!(".{key}{end}")))
+}
+
+/// Warnings about the secret files that had contents in the running jobs, and are now empty.
+pub(super) fn emptied(conversion: &Conversion, stored: &[Variable], running: &Running) -> anyhow::Result<Vec<String>> {
+    let (jobs, mut warnings) = (serde_json::to_string(&running.jobs)?, Vec::new());
+    for (wanted, variable) in conversion.variables.iter().zip(stored) {
+        let empty = wanted.items.iter().filter(|(_, item)| matches!(item, Item::Value(value) if value.trim().is_empty()));
+        for (name, _) in empty.filter_map(|(key, _)| split_version(key)) {
+            let mut versions = variable.items.iter().filter(|(key, _)| split_version(key).is_some_and(|(other, _)| other == name));
+            if versions.any(|(key, value)| !value.trim().is_empty() && is_read_by(&jobs, key)) {
+                warnings.push(format!("{}: the secret {name} had a value, and is now empty; check its file", wanted.group));
+            }
+        }
+    }
+    Ok(warnings)
+}
+
 pub(super) async fn store(client: &ApiClient, conversion: &Conversion, stored: Vec<Variable>, running: &Running) -> anyhow::Result<()> {
     let jobs = serde_json::to_string(&running.jobs)?;
     for (wanted, mut variable) in conversion.variables.iter().zip(stored) {
@@ -68,9 +88,7 @@ pub(super) async fn store(client: &ApiClient, conversion: &Conversion, stored: V
                 .filter_map(|(key, item)| if let Item::Value(value) = item { Some((key.clone(), value.clone())) } else { None }),
         );
         if variable.items.len() > before {
-            trim(&mut variable.items, |key| {
-                wanted.items.contains_key(key) || [' ', '}'].iter().any(|end| jobs.contains(&format!(".{key}{end}")))
-            });
+            trim(&mut variable.items, |key| wanted.items.contains_key(key) || is_read_by(&jobs, key));
             client
                 .put_variable(&variable, Some(variable.modify_index))
                 .await

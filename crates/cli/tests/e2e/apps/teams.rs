@@ -25,20 +25,22 @@ fn another_repository_replaces_no_key_of_an_app() {
         {
             cluster.sh(&second, &format!("floe var {change}")).fails(1, &["nothing was changed", OTHER, "KEY", "-namespace shop"]);
         }
-        cluster.sh(&second, "floe app remove -yes -delete-data").fails(1, &["nothing was changed", OTHER]);
+        for name in ["", "shop"] {
+            cluster.sh(&second, &format!("floe app remove -yes -delete-data {name}")).fails(1, &["nothing was changed", OTHER]);
+        }
         assert_eq!(cluster.sh(&first, "floe var get -item KEY nomad/apps/shop").ok().trim(), "first");
 
         let warned =
             ["var set nomad/apps/shop NEW=n", "job status db", "app status", "stage create qa", "var set -stage qa nomad/apps/shop A=a"];
-        for line in warned {
+        for line in warned.into_iter().chain(["app status shop", "releases shop", "deploy -stage demo"]) {
             cluster.sh(&second, &format!("floe {line}")).fails(0, &[OTHER]);
         }
-        for line in ["app status shop", "var set -namespace shop nomad/apps/shop KEY=meant"] {
+        for line in ["app status -namespace shop shop", "var set -namespace shop nomad/apps/shop KEY=meant"] {
             let outcome = cluster.sh(&second, &format!("floe {line}"));
             assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), ""), "{line}");
         }
         let mirror = "git remote set-url origin git@example.com:mirrors/acme/shop; floe var set nomad/apps/shop KEY=mirror";
-        cluster.sh(&second, mirror).fails(0, &[OTHER]);
+        cluster.sh(&second, mirror).fails(0, &[OTHER, "seems to be a copy"]);
     });
 }
 
@@ -103,6 +105,11 @@ fn a_token_for_previews_reads_nothing_of_production() {
             ];
             for line in refused {
                 ci(&format!("floe {line}")).fails(1, &["Permission denied"]);
+            }
+            if shop.is_compose {
+                let first = ci("floe deploy -stage pr-3; floe stage remove -yes pr-3");
+                assert!(!first.stderr.contains("may not read nodes"), "{first:#?}");
+                first.ok();
             }
             let preview = format!(
                 "floe stage create pr-1; floe var set -stage pr-1 nomad/apps/{name} KEY=own; floe deploy -stage pr-1

@@ -117,6 +117,10 @@ fn a_rollback_can_keep_the_present_secrets() {
         assert_eq!(values(), "1 p2 db://a:p2@db old k2\n");
         site.sh("shop", "floe rollback -yes -to 1").fails(0, &["DB_PASSWORD returns", "URL returns", "key returns"]);
         assert_eq!(values(), "1 p1 db://a:p1@db old k1\n");
+
+        write_project(world, "shop", &[("key", "")]);
+        site.sh("shop", "floe deploy").fails(0, &["web: the secret key had a value, and is now empty"]);
+        assert!(!site.sh("shop", "floe deploy").stderr.contains("now empty"));
     });
 }
 

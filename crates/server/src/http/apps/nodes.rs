@@ -12,7 +12,9 @@ use floe_state::State;
 pub(in crate::http) async fn compose_nodes(ctx: &Ctx) -> Result<Reply, Failure> {
     let state = ctx.current_state().await?;
     let name = governing_namespace(&state, ctx.query.namespace());
-    ctx.check_capability(&name, Capability::RegisterJob)?;
+    // A token for previews has no access to the app's own namespace.
+    ctx.check_capability(&ctx.query.namespace(), Capability::RegisterJob)
+        .or_else(|_| ctx.check_capability(&name, Capability::RegisterJob))?;
     let namespace = state.namespace(&name).ok_or_else(|| Failure::text(StatusCode::NOT_FOUND, format!("namespace {name:?} not found")))?;
     let mut response = ComposeNodes::default();
     response.cluster_version = state.cluster_version();

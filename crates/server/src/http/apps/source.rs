@@ -23,6 +23,7 @@ pub(in crate::http) async fn compare_source(ctx: &Ctx, name: String) -> Result<R
         let relation = apps::relation(&state, &app, &own, stated("commit"));
         found.source = app.source.to_string();
         found.is_other = matches!(relation, Relation::Other | Relation::Mirror);
+        found.is_mirror = relation == Relation::Mirror;
         found.is_declared = relation == Relation::Declared;
         // A stage that has not been deployed may be a fork's preview.
         found.protects_keys = relation == Relation::Other && app.namespace == namespace && !state.keeps_old(Behaviour::OtherSourceKeys);

@@ -330,8 +330,11 @@ fn warnings(state: &State, operations: &[DataOperation]) -> Vec<String> {
 
 /// Warns if the tasks on a replaced copy cannot be stopped. A node that was garbage-collected may only be cut off.
 pub(super) fn unfenced(state: &State, volume: &VolumeRef) -> Option<String> {
+    // After a recovery, a new machine has the name of the lost one.
+    let has_successor = state.nodes().any(|node| node.name == volume.node_name && presence(state, &node.id) == Presence::Ready);
+    let node = format!("{}node {}", if has_successor { "the earlier " } else { "" }, volume.node_name);
     (presence(state, &volume.node_id) != Presence::Ready)
-        .then(|| format!("node {} is unreachable, so its tasks may still run and write the old copy until it reconnects", volume.node_name))
+        .then(|| format!("{node} is unreachable, so its tasks may still run and write the old copy until it reconnects"))
 }
 
 /// Checks that every restore could start, overwrites only what the request allows, and lets the jobs run again.
