@@ -34,7 +34,7 @@ pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Int
     let mut text =
         format!("it is deployed from another source, the {old}; {first}if this is a second app, give it another name with {advice}");
     let gravity = if is_copy(state, app, (&old, new), intent.commit) {
-        text = format!("it is deployed from another source, the {old}, of which this repository seems to be a copy");
+        text = format!("the app is deployed from another source, the {old}, of which this repository seems to be a copy");
         // The original must not become the stranger when it deploys next.
         if !consent.take_over.contains(&app.name) {
             app.source = old;

@@ -70,7 +70,7 @@ pub(super) fn emptied(conversion: &Conversion, stored: &[Variable], running: &Ru
         for (name, _) in empty.filter_map(|(key, _)| split_version(key)) {
             let mut versions = variable.items.iter().filter(|(key, _)| split_version(key).is_some_and(|(other, _)| other == name));
             if versions.any(|(key, value)| !value.trim().is_empty() && is_read_by(&jobs, key)) {
-                warnings.push(format!("{}: the secret {name} had a value, and is now empty; check its file", wanted.group));
+                warnings.push(format!("{}: the secret {name} had a value, and is now empty; check its file or variable", wanted.group));
             }
         }
     }
