@@ -12,6 +12,15 @@ let
   files = import ./job-files.nix {
     inherit config lib pkgs;
     args = cfg.cluster.jobArguments;
+    keepsPackages = !cfg.cluster.selectsPackages;
+  };
+  hasUserData = cfg.client.userDataSource != null;
+  node = {
+    inherit (pkgs.stdenv.hostPlatform) system;
+    inherit (cfg.configuration) datacenter;
+    pool = cfg.configuration.client.node_pool or (if hasUserData then null else "default");
+    class = cfg.configuration.client.node_class or "";
+    name = if hasUserData then null else cfg.configuration.name;
   };
   directory = files.directory jobs;
   command =
@@ -34,6 +43,12 @@ in
       default = null;
       internal = true;
       description = "Arguments of the Nix job files, so that they are the same on every host. Null for the host's own.";
+    };
+    selectsPackages = mkOption {
+      type = types.bool;
+      default = false;
+      internal = true;
+      description = "Whether the host has only the packages of the jobs that may run on it.";
     };
     jobFiles = mkOption {
       type = types.nullOr (types.attrsOf types.str);
@@ -61,7 +76,9 @@ in
       }
     ];
     services.floe.cluster.jobFiles = files.contents jobs;
-    system.extraDependencies = lib.optional cfg.client.enable directory;
+    system.extraDependencies = lib.optional cfg.client.enable (
+      if cfg.cluster.selectsPackages then files.packagesFor node jobs else directory
+    );
     systemd.services.floe-cluster-jobs = lib.mkIf cfg.server.enable (
       files.service "floe's cluster jobs" (command "10m")
     );

@@ -5,6 +5,8 @@
   pkgs,
   # Arguments of Nix job files. Null for the host's own.
   args ? null,
+  # Whether the directory depends on the packages of the jobs that Nix can read.
+  keepsPackages ? true,
 }:
 let
   cfg = config.services.floe;
@@ -17,6 +19,7 @@ let
       cfg.jobsTokenFile
     else
       localToken;
+  admission = import ../nix/lib/admission.nix { inherit lib; };
   isInline = job: builtins.isAttrs job && job.type or "" != "derivation";
   ending = file: builtins.head (builtins.match ".*\\.(nix|hcl|nomad|json)" (toString file));
 
@@ -51,7 +54,7 @@ let
       if isInline job then
         lib.optionalAttrs (job.literal or false) { literal = true; }
         // {
-          job.${name} = removeAttrs job [ "literal" ];
+          job.${name} = removeAttrs (admission.requirePlain name job) [ "literal" ];
         }
       else
         {
@@ -61,8 +64,14 @@ let
     );
   copy =
     name: job:
+    let
+      write = text: "cp ${pkgs.writeText "${name}.json" text} $out/${name}.json";
+      release = if keepsPackages then lib.id else builtins.unsafeDiscardStringContext;
+    in
     if isRendered job then
-      "cp ${pkgs.writeText "${name}.json" (text name job)} $out/${name}.json"
+      write (release (text name job))
+    else if job ? contents && !keepsPackages then
+      write (release (builtins.toJSON job.contents))
     else
       "cp ${job} $out/${name}.${ending job}";
   canValidate = pkgs.stdenv.buildPlatform.canExecute pkgs.stdenv.hostPlatform;
@@ -82,6 +91,26 @@ in
     else
       lib.nameValuePair "${name}.${ending job}" (builtins.readFile job)
   );
+
+  # A file that depends on the packages of the jobs that may run on a machine, as admission.nix describes one.
+  packagesFor =
+    machine: jobs:
+    let
+      jobsIn =
+        job:
+        if isInline job then
+          [ job ]
+        else
+          builtins.attrValues (if isNixFile job then (read job).jobs else job.contents.job or { });
+      # Any other file may have come from a derivation.
+      isOpaque = job: !isRendered job && !(job ? contents);
+    in
+    pkgs.writeText "floe-job-packages" (
+      builtins.toJSON (
+        builtins.filter (admission.admits machine) (builtins.concatMap jobsIn (builtins.attrValues jobs))
+        ++ map (job: "${job}") (builtins.filter isOpaque (builtins.attrValues jobs))
+      )
+    );
 
   # A job with an error fails the build, not the switch.
   directory =

@@ -24,6 +24,7 @@ let
   inherit (lib) mkDefault mkForce;
   isIpv6 = address: builtins.match ".*:.*" address != null;
   prefixLengthOf = address: if isIpv6 address then 128 else 32;
+  vmSystem = builtins.replaceStrings [ "darwin" ] [ "linux" ] system;
 
   # The inventory without what needs hardware, real secrets or the internet.
   cluster = found.cluster // {
@@ -43,7 +44,7 @@ let
     // {
       inherit address;
       outerAddress = address;
-      system = builtins.replaceStrings [ "darwin" ] [ "linux" ] system;
+      system = vmSystem;
       wireguard = null;
       gpu = false;
       hostNetworks = builtins.mapAttrs (_: network: {
@@ -57,6 +58,7 @@ let
     // {
       inherit cluster hosts;
       pools = { };
+      onlySystem = vmSystem;
     }
   );
 

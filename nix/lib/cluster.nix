@@ -8,6 +8,8 @@
   root,
   modules,
   jobs,
+  jobSystem,
+  jobPkgs,
   keepsOld,
   nixpkgs',
   specialArgs,
@@ -46,32 +48,17 @@ let
   hasHostSecrets = cluster.secrets != null;
   isEncrypted = hasHostSecrets && cluster.secrets != "files";
 
-  # Evaluated once, so that all hosts declare the same jobs whatever their own architecture and overlays are.
-  jobArguments =
-    let
-      all = builtins.attrValues hosts;
-      inherit (builtins.head (builtins.filter (host: host.isClient) all ++ all)) system;
-    in
-    {
-      inherit system;
-    }
-    // specialArgs
-    // {
-      inherit lib;
-      pkgs = nixpkgs'.legacyPackages.${system};
-    };
-  clusterJobs =
-    let
-      file = (import ./jobs { inherit lib; }).read {
-        file = jobs;
-        args = jobArguments;
-      };
-    in
-    # Jobs by name may be files, and their strings are HCL templates.
-    if file.byName != null then
-      file.byName
-    else
-      builtins.mapAttrs (_: job: job // { literal = true; }) file.jobs;
+  declaredJobs = import ./declared-jobs.nix {
+    inherit
+      lib
+      found
+      specialArgs
+      jobs
+      jobSystem
+      jobPkgs
+      ;
+    isOld = keepsOld "job-systems";
+  };
 
   # The host's end of the tunnels, one to each other host; floe's addresses are those within them.
   wireguard =
@@ -143,6 +130,7 @@ let
         value = [ name ];
       }) (lib.optionals (!hasTailnet) (builtins.attrNames hosts))
     );
+    warnings = lib.optionals (jobs != null) (declaredJobs.warningsOf machine);
     services.openssh.enable = lib.mkDefault true;
     users.users = lib.mkIf (cluster.sshKeys != [ ]) {
       root.openssh.authorizedKeys.keys = cluster.sshKeys;
@@ -153,8 +141,9 @@ let
       inherit (machine) datacenter;
       ports.rpc = cluster.rpcPort;
       cluster = lib.mkIf (jobs != null) {
-        jobs = clusterJobs;
-        inherit jobArguments;
+        inherit (declaredJobs) jobs;
+        jobArguments = declaredJobs.arguments;
+        selectsPackages = !keepsOld "job-systems";
         owner = builtins.substring 0 64 "cluster.${cluster.name}";
       };
     };

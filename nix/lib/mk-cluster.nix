@@ -12,6 +12,10 @@
   modules ? [ ],
   # The cluster's jobs: a .nix job file, or its value. With several regions, each reads it with the argument `region`.
   jobs ? null,
+  # The system of the jobs that do not constrain their architecture. Without it, each has that of the clients that admit it.
+  jobSystem ? null,
+  # The `pkgs` of the jobs for a system, for example with overlays or allowUnfree.
+  jobPkgs ? (system: nixpkgs'.legacyPackages.${system}),
   # The nixpkgs of the hosts.
   nixpkgs' ? nixpkgs,
   # For those modules, and for `jobs`.
@@ -49,6 +53,8 @@ let
         root
         modules
         jobs
+        jobSystem
+        jobPkgs
         keepsOld
         nixpkgs'
         ;

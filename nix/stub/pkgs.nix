@@ -114,7 +114,12 @@ let
       meta.mainProgram = "python3";
       passthru.withPackages = _: fake "python3-env" { };
     };
-    writeText = name: text: fake name { inputs = [ text ]; };
+    writeText =
+      name: text:
+      fake name {
+        inputs = [ text ];
+        passthru = { inherit text; };
+      };
     writeTextDir =
       name: text:
       fake name {

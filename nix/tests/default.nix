@@ -38,6 +38,7 @@ let
   switches = import ./switches.nix { inherit lib machine; };
   values =
     import ./hetzner.nix { inherit self nixpkgs; }
+    // import ./job-systems.nix { inherit self nixpkgs; }
     // import ./package.nix { inherit self pkgs; }
     // import ./rehearsals.nix { inherit self pkgs; };
 

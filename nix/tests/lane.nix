@@ -185,7 +185,10 @@ let
   clusterJobs =
     config:
     let
-      files = import ../../modules/job-files.nix { inherit config lib pkgs; };
+      files = import ../../modules/job-files.nix {
+        inherit config lib pkgs;
+        keepsPackages = !config.services.floe.cluster.selectsPackages;
+      };
       inherit (config.services.floe.cluster) jobs;
     in
     folders {

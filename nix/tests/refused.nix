@@ -24,7 +24,7 @@ let
           system = null;
         };
     };
-    legacyPackages.x86_64-linux = pkgsFor "x86_64-linux";
+    legacyPackages = lib.genAttrs lib.platforms.linux pkgsFor;
   };
   package = {
     services.floe.package = (import ./stubbed.nix).self.packages.x86_64-linux.floe;

@@ -20,6 +20,8 @@
         nixpkgs' = nixpkgs;
         inventory = ./hosts.nix;
         jobs = ./jobs.nix;
+        # With both x86 and Arm clients, name the system of the jobs' packages.
+        # jobSystem = "x86_64-linux";
         # Further arguments of jobs.nix and of the modules.
         specialArgs = {
           inherit inputs;

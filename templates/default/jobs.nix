@@ -1,4 +1,4 @@
-# The cluster's jobs. Every client gets the packages that they refer to.
+# The cluster's jobs. Each client gets the packages of those that may run on it.
 { pkgs, ... }:
 {
   # A page on port 8000 of every client's public address.

@@ -142,6 +142,12 @@ let
     {
       # The file's jobs by name, as plain data in the job language.
       jobs = builtins.mapAttrs (_: job: named // job) evaluated.config.rendered;
+      # The same jobs with null for what is not set. Reading one field evaluates no other.
+      merged = builtins.foldl' (found: more: found // lib.filterAttrs (_: job: job != null) more) { } (
+        builtins.filter isAttrs (
+          if builtins.isList evaluated.config.job then evaluated.config.job else [ evaluated.config.job ]
+        )
+      );
       # The file's unchecked value if it has the form `{ NAME = JOB; }`, and otherwise null.
       byName = if isPlain && isJobsByName false body then body else null;
       isApiFormat = isPlain && isApiFormat body;
