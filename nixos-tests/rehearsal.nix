@@ -35,6 +35,12 @@ let
       report = script "false" // {
         depends_on.job = "db";
       };
+      foreign = script "false" // {
+        constraint = {
+          attribute = "$\${attr.cpu.arch}";
+          value = if system == "x86_64-linux" then "arm64" else "amd64";
+        };
+      };
       mailer = script "false";
       yearly = script "false" // {
         type = "batch";
@@ -43,6 +49,7 @@ let
     };
   cluster = self.lib.mkCluster {
     inherit jobs;
+    flakeVersion = 17;
     inventory = {
       cluster = {
         name = "test";
@@ -66,7 +73,12 @@ in
 cluster.rehearsalModule {
   inherit system;
   variables."nomad/jobs/web".greeting = "it's \"rehearsed\"";
-  skip = [ "mailer" ];
+  skip = [
+    "db"
+    "foreign"
+    "mailer"
+    "report"
+  ];
   modules = [ { virtualisation.memorySize = 1024; } ];
   testScript = builtins.readFile ./rehearsal.py;
 }

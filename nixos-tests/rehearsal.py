@@ -1,9 +1,19 @@
 with subtest("the app runs with its variable, and the other jobs are named"):
     t.assertEqual(page(control, "192.168.1.2"), "it's \"rehearsed\"")
-    t.assertEqual(sorted(not_rehearsed), ["db", "mailer", "report", "yearly"])
-    t.assertEqual(not_rehearsed["report"], "it depends on db")
+    t.assertEqual(sorted(not_rehearsed), ["db", "foreign", "mailer", "report", "yearly"])
+    t.assertEqual(not_rehearsed["report"], "it is listed in skip")
     t.assertEqual(sorted(job["ID"] for job in ask(control, "/v1/jobs")), ["migrate", "web", "yearly"])
     worker.succeed("test -s /etc/floe/extra-token")
+
+with subtest("a job that is left out must be named in skip"):
+    t.assertIn("it needs the architecture", not_rehearsed["foreign"])
+    declared_files = {file: read_jobs(control, file) for file in control.succeed("find -L /etc/floe-rehearsal -mindepth 4 -type f").split()}
+    declared_jobs = [job for own in declared_files.values() for job in own]
+    lenient: Json = {"skip": ["mailer"], "pools": [], "requires_skips": False}
+    excluded = choose_left_out(declared_files, lenient, [ask(control, f"/v1/node/{node['ID']}") for node in ask(control, "/v1/nodes")])
+    require_skips(excluded, declared_jobs, lenient)
+    with t.assertRaisesRegex(Exception, 'job report: it depends on db\n.*skip = . "db" "foreign" "mailer" "report" .;'):
+        require_skips(excluded, declared_jobs, {**lenient, "requires_skips": True})
 
 with subtest("no route leads to a gateway"):
     for vm in machines:

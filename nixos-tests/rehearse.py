@@ -71,6 +71,12 @@ def obstacles(job: Json, plan: Json, nodes: list[Json]) -> typing.Iterator[str]:
         yield "it is listed in skip"
     if job["NodePool"] in plan["pools"] and all(node["NodePool"] != job["NodePool"] for node in nodes):
         yield f"it needs the autoscaled pool {job['NodePool']}"
+    parts = [job, *job["TaskGroups"], *(spec for group in job["TaskGroups"] for spec in group["Tasks"])]
+    for constraint in (constraint for part in parts for constraint in part.get("Constraints") or []):
+        for key in ("cpu.arch", "kernel.arch"):
+            is_required = constraint["LTarget"] == "${attr." + key + "}" and constraint["Operand"] in ("=", "==", "is")
+            if is_required and all(node["Attributes"].get(key) != constraint["RTarget"] for node in nodes):
+                yield f"it needs the architecture {constraint['RTarget']}"
     volumes = {name.split("[")[0] for node in nodes for name in node.get("HostVolumes") or {}}
     for group in job["TaskGroups"]:
         for volume in (group.get("Volumes") or {}).values():
@@ -94,6 +100,22 @@ def choose_left_out(files: dict[str, list[Json]], plan: Json, nodes: list[Json])
     while more := {key: f"{relation} {other}" for key, relation, other in links if other in reasons and key not in reasons}:
         reasons.update(more)
     return reasons
+
+
+def require_skips(left_out: dict[str, str], jobs: list[Json], plan: Json) -> None:
+    """Fails if `skip` does not name a job that is left out. An old flake only gets a warning."""
+    unnamed = sorted((job for job in jobs if key_of(job) in left_out and job["ID"] not in plan["skip"]), key=key_of)
+    if not unnamed:
+        return
+    names = " ".join(json.dumps(name) for name in sorted({*plan["skip"], *(job["ID"] for job in unnamed)}))
+    lines = [
+        "The rehearsal cannot run these jobs, and skip does not name them:",
+        *(f"job {key_of(job)}: {left_out[key_of(job)]}" for job in unnamed),
+        f"Correct them, or accept that they are not tested: skip = [ {names} ];",
+    ]
+    if plan["requires_skips"]:
+        raise Exception("\n".join(lines))
+    log.warning("\n".join([*lines, "With flakeVersion in mkCluster, this fails the rehearsal."]))
 
 
 def submit_jobs(server: Vm, jobs: list[Json], variables: Json) -> None:
@@ -166,6 +188,7 @@ def rehearse(plan: Json) -> dict[str, str]:
     files = {file: read_jobs(server, file) for file in server.succeed(f"find {DECLARED} -mindepth 4 -type f").split()}
     nodes = [read_api(server, f"/v1/node/{node['ID']}") for node in read_api(server, "/v1/nodes")]
     left_out = choose_left_out(files, plan, nodes)
+    require_skips(left_out, [job for own in files.values() for job in own], plan)
     jobs = []
     for file, own in files.items():
         if key_of(own[0]) in left_out:

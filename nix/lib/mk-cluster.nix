@@ -93,6 +93,7 @@ let
       );
       rehearsalModule = import ../../nixos-tests/rehearse.nix {
         inherit lib found;
+        requiresSkips = !keepsOld "rehearsal-skips";
         nodesOf = changed: (hostsOf changed args).nodes;
         specialArgs = args // specialArgs;
       };
