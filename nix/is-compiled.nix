@@ -12,7 +12,7 @@ let
     "Cargo\\.(toml|lock)"
     "crates/[^/]+/(Cargo\\.toml|build\\.rs|src(/.*)?)"
     "crates/consensus/base2histogram(/.*)?"
-    "nix/lib/(inventory|regions)\\.nix"
+    "nix/lib/(inventory|inventory-data|regions)\\.nix"
     "nix/lib/jobs(/.*)?"
     "templates(/.*)?"
   ];

@@ -349,7 +349,20 @@ let
       throw "${at}: there is no file ${file} beside the inventory (a flake contains only files tracked by Git: git add it)";
   # `kind` is "hosts" or "pools".
   extraModules =
-    kind: machine: map (besideInventory "${kind}.${machine.name}.modules") machine.modules ++ modules;
+    kind: machine: map (moduleAt "${kind}.${machine.name}.modules") machine.modules ++ modules;
+  moduleAt =
+    at: module:
+    if builtins.isString module then
+      besideInventory at module
+    else if !builtins.isPath module then
+      {
+        _file = "${inventoryName}, ${at}";
+        imports = [ module ];
+      }
+    else if builtins.pathExists module then
+      module
+    else
+      throw "${at}: there is no file ${toString module} (a flake contains only files tracked by Git: git add it)";
   platformModules =
     kind: machine:
     [ { nixpkgs.hostPlatform = lib.mkDefault machine.system; } ]
@@ -361,7 +374,14 @@ let
   hcloudApi = "https://api.hetzner.cloud/v1";
   modulesOf =
     host:
-    [ (hostModule host) ]
+    [
+      (hostModule host)
+      # Not in `nodes`, which lack the `hardware` file and so perhaps the keys.
+      (import ./login.nix {
+        inherit host;
+        isOld = keepsOld "flake-findings";
+      })
+    ]
     ++ lib.optional (host.isServer && scaledPools != { }) {
       services.floe.settings.autoscaler.hcloud.address = lib.mkDefault hcloudApi;
     }

@@ -130,6 +130,9 @@ let
   show = value: if isString value then "\"${value}\"" else builtins.toJSON value;
   list = concatStringsSep ", ";
   when = condition: text: if condition then [ text ] else [ ];
+  isModule =
+    value: isString value || builtins.isPath value || isAttrs value || builtins.isFunction value;
+  moduleList = "a list of files and NixOS modules, such as [ ./db.nix { zramSwap.enable = true; } ]";
   has = set: key: set ? ${key} && set.${key} != null;
   unknown =
     what: known: set:
@@ -867,8 +870,8 @@ let
           !(isAttrs (host.meta or { })) || !(all (k: isString host.meta.${k}) (attrNames (host.meta or { })))
         ) "${at}.meta: must be a set of strings"
         ++ when (
-          !(isList (host.modules or [ ])) || !(all isString (host.modules or [ ]))
-        ) "${at}.modules: must be a list of file names in quotes, such as [ \"jobs.nix\" ]"
+          !(isList (host.modules or [ ])) || !(all isModule (host.modules or [ ]))
+        ) "${at}.modules: must be ${moduleList}"
         ++ hostNetworksErrors "${at}.hostNetworks" (host.hostNetworks or { })
         ++
           when (host.hostNetworks or { } != { } && host.role or null == "server")
@@ -979,10 +982,8 @@ let
         ++ require "image" (
           pool.image == null || isId pool.image
         ) "the numeric ID of the snapshot; snapshots have no names"
-        ++ concatMap (key: require key (isStrings pool.${key}) "a list of strings") [
-          "sshKeys"
-          "modules"
-        ]
+        ++ require "sshKeys" (isStrings pool.sshKeys) "a list of strings"
+        ++ require "modules" (isList pool.modules && all isModule pool.modules) moduleList
         ++ concatMap (key: require key (isAttrs pool.${key}) "a set") [
           "policy"
           "target"

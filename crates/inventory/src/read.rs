@@ -17,6 +17,8 @@ use serde_json::Value;
 pub const RULES: &str = include_str!("../../../nix/lib/inventory.nix");
 /// The rules that concern several regions, also shared with the Nix library.
 const REGION_RULES: &str = include_str!("../../../nix/lib/regions.nix");
+/// A Nix function that replaces an inventory's paths and inline modules, which JSON cannot hold.
+pub const TO_DATA: &str = include_str!("../../../nix/lib/inventory-data.nix");
 
 /// Maximum size of an inventory evaluated by Nix, in bytes.
 pub const MAX_DATA_BYTES: usize = 8 << 20;
@@ -24,12 +26,13 @@ pub const MAX_DATA_BYTES: usize = 8 << 20;
 /// Reserved names of the virtual files next to an inventory: the rules, the data, and the expression that combines them.
 const RULES_FILE: &str = ".floe-rules.nix";
 const REGION_RULES_FILE: &str = ".floe-region-rules.nix";
+const TO_DATA_FILE: &str = ".floe-to-data.nix";
 const DATA_FILE: &str = ".floe-data.json";
 const ROOT_FILE: &str = ".floe-check.nix";
 
 /// Nix code that applies the rules to the inventory bound to `given`. The cluster and hosts are evaluated only if there are no errors.
 const CHECK: &str = "
-  found = import ./.floe-region-rules.nix (import ./.floe-rules.nix) given;
+  found = import ./.floe-region-rules.nix (import ./.floe-rules.nix) (import ./.floe-to-data.nix given);
 in
 {
   inherit (found) errors warnings;
@@ -144,6 +147,16 @@ pub fn check_data(json: &str) -> Result<Validation, ReadError> {
     decode_validation(evaluate(&root, &files).map_err(|e| read_error(&e, false))?)
 }
 
+/// Evaluates `source` without validation, as if it were the text of the file `name`. [`TO_DATA`] is applied to the result.
+///
+/// # Errors
+/// If the text is invalid, is a function, or only Nix can evaluate it.
+pub fn evaluate_source(name: &str, source: &str, files: &dyn Files) -> Result<Value, EvalError> {
+    // The text starts on the first line, so that errors have its line numbers.
+    let root = format!("import ./{TO_DATA_FILE} ({source}\n)");
+    floe_nixlang::eval_file(name, &root, &OverlayFiles { files, data: "" }, &Limits::default())
+}
+
 fn decode_validation(value: Value) -> Result<Validation, ReadError> {
     Validation::deserialize(value).map_err(|e| ReadError::Invalid(format!("the inventory passed validation but cannot be decoded: {e}")))
 }
@@ -193,6 +206,7 @@ impl Files for OverlayFiles<'_> {
         let content = match path.as_str() {
             RULES_FILE => RULES,
             REGION_RULES_FILE => REGION_RULES,
+            TO_DATA_FILE => TO_DATA,
             DATA_FILE => self.data,
             _ => return self.files.read(path, max_bytes),
         };
@@ -200,7 +214,7 @@ impl Files for OverlayFiles<'_> {
     }
 
     fn exists(&self, path: &NixPath) -> bool {
-        [RULES_FILE, REGION_RULES_FILE, DATA_FILE].contains(&path.as_str()) || self.files.exists(path)
+        [RULES_FILE, REGION_RULES_FILE, TO_DATA_FILE, DATA_FILE].contains(&path.as_str()) || self.files.exists(path)
     }
 }
 

@@ -113,6 +113,7 @@ let
       description = option types.str "";
       home = option types.path "/var/empty";
       openssh.authorizedKeys.keys = strings;
+      openssh.authorizedKeys.keyFiles = option (types.listOf types.path) [ ];
     };
   };
 in

@@ -240,3 +240,15 @@ fn missing_links_and_another_authoritative_region_are_differences() {
     assert_eq!(rows(&["hel"], Some("hel")), ["authoritative region: fsn, hel"]);
     assert_eq!(rows(&[], None), ["link.hel: linked, not linked", "authoritative region: fsn, -"]);
 }
+
+#[test]
+fn modules_may_be_paths_and_inline_modules() {
+    let text = r#"{
+      cluster.name = "x";
+      hosts.a = { address = "10.0.0.1"; role = "both"; modules = [ "a.nix" ./db.nix { a = ./b; } ({ pkgs, ... }: { b = pkgs.c; }) ]; };
+    } # no final newline"#;
+    assert_eq!(declared(text).hosts.len(), 1);
+    let data = floe_inventory::read::evaluate_source("hosts.nix", text, &MemoryFiles::default()).unwrap();
+    assert_eq!(data["hosts"]["a"]["modules"], serde_json::json!(["a.nix", {}, {}, {}]));
+    assert_eq!(check_data(&data.to_string()).unwrap().errors, [""; 0]);
+}

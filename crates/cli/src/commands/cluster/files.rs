@@ -131,7 +131,7 @@ pub(super) fn read_unchecked(file: &Path) -> anyhow::Result<(String, Value)> {
 /// Evaluates `source` as if it were the text of `file`.
 pub(super) fn evaluate_as(file: &Path, source: &str) -> anyhow::Result<Value> {
     let (name, dir) = open(file)?;
-    Ok(floe_nixlang::eval_file(&name, source, &dir, &floe_nixlang::Limits::default())?)
+    Ok(floe_inventory::read::evaluate_source(&name, source, &dir)?)
 }
 
 /// Returns a file's name and its containing directory.

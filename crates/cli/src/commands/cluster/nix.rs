@@ -47,12 +47,14 @@ pub(super) fn evaluate(file: &Path, reason: &str) -> anyhow::Result<String> {
 /// Builds a Nix expression that imports the file and, if it is a function, calls it with the `lib` and `pkgs` arguments that it takes.
 fn expression(path: &str) -> String {
     let path = path.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");
+    let to_data = floe_inventory::read::TO_DATA;
     format!(
         "let
+  toData = {to_data};
   file = import (/. + \"{path}\");
   args = builtins.functionArgs file;
   all = {{ lib = import <nixpkgs/lib>; pkgs = import <nixpkgs> {{ }}; }};
 in
-if builtins.isFunction file then file (if args == {{ }} then all else builtins.intersectAttrs args all) else file"
+toData (if builtins.isFunction file then file (if args == {{ }} then all else builtins.intersectAttrs args all) else file)"
     )
 }

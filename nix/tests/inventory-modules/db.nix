@@ -1,0 +1,1 @@
+{ services.floe.client.meta.role = "db"; }
