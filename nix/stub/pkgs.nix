@@ -21,6 +21,7 @@ let
     // (args.passthru or { });
   self = {
     inherit lib system;
+    path = ./.;
     extend =
       overlay:
       let
@@ -110,6 +111,7 @@ let
         meta = env.meta or { };
       };
     dockerTools.buildImage = { name, ... }: fake "docker-image-${name}.tar.gz" { };
+    dockerTools.buildLayeredImage = { name, ... }: fake "${name}.tar.gz" { };
     python3 = fake "python3" {
       meta.mainProgram = "python3";
       passthru.withPackages = _: fake "python3-env" { };

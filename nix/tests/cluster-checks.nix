@@ -91,6 +91,13 @@ builtins.mapAttrs (_: run) {
     m = batch;
     a = lib.recursiveUpdate site (after "m" // reading "shop");
   };
+  guide-app-with-a-built-image.jobs = ./jobs/shop.nix;
+  guide-app-with-a-pushed-image.jobs =
+    { pkgs, lib }:
+    import ./jobs/shop.nix {
+      inherit pkgs lib;
+      isPushed = true;
+    };
   files.floe.jobs = {
     db = ../../examples/stack/1-db.hcl;
     made = self.lib.mkJob {
