@@ -117,7 +117,10 @@ let
         extra:
         lib.evalModules {
           modules = [
-            module
+            (import ./options.nix {
+              inherit lib;
+              pkgs = args.pkgs or null;
+            })
             (load false all name file)
             extra
           ];

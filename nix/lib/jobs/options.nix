@@ -1,6 +1,10 @@
 # The module with the typed job options, which it derives from schema.json. An option that is not set is null.
 # schema.json is generated: ACCEPT=1 cargo test -p floe --test e2e nix_modules::schema
-{ lib }:
+{
+  lib,
+  # Only `modular_service` needs it.
+  pkgs ? null,
+}:
 let
   inherit (builtins)
     all
@@ -174,7 +178,13 @@ let
     else if field ? repeats && field.block != "network" then
       [ value ]
     else
-      mapAttrs (name: asDefault (inner name)) value;
+      mapAttrs (
+        name:
+        if field.block or null == "task" && name == "modular_service" then
+          lib.id
+        else
+          asDefault (inner name)
+      ) value;
 
   # The options of a block. `defaults` holds lists of definitions by block ID.
   optionsOf =
@@ -196,6 +206,32 @@ let
         description = field.description or "See floe's job reference.";
       }
     ) fields;
+
+  # The one option of a task that is not in the job language.
+  modularService =
+    path:
+    { config, ... }:
+    let
+      definitions = config.modular_service;
+      isUsed = definitions != null;
+      process = import ./modular-service.nix {
+        inherit lib pkgs definitions;
+        path = path ++ [ "modular_service" ];
+      };
+    in
+    {
+      _file = "modular_service";
+      options.modular_service = lib.mkOption {
+        type = types.nullOr (
+          deferredAs "modular service" (value: isAttrs value || isFunction value || builtins.isPath value)
+        );
+        default = null;
+        description = "A modular service of nixpkgs, which gives the task its command and arguments.";
+      };
+      # Stronger than `defaults`, and weaker than the task's own.
+      config.driver = lib.mkIf isUsed (lib.mkOverride 900 "nix");
+      config.config = lib.mkIf isUsed process;
+    };
 
   # Not types.submodule, which would take a task's `config` for that of a module.
   block =
@@ -223,6 +259,7 @@ let
             modules = [
               { options = optionsOf defaults schema.${id}; }
             ]
+            ++ lib.optional (id == "task") (modularService path)
             ++ map (toModule (asDefault {
               block = id;
             })) (defaults.${id} or [ ])
@@ -235,21 +272,26 @@ let
       name = "floeBlock";
       description = "${id} block";
       check = value: isSet value || isFunction value;
-      merge = path: definitions: (evaluate path definitions).config;
+      merge = path: definitions: removeAttrs (evaluate path definitions).config [ "modular_service" ];
       getSubOptions = path: (evaluate path [ ]).options;
     };
 
-  # Keeps the definitions, which each block of that kind merges with its own.
-  deferred = lib.mkOptionType {
-    name = "floeDefaults";
-    description = "block, or function of { name, config }";
-    check = value: isSet value || isFunction value;
-    merge =
-      _:
-      map (d: {
-        inherit (d) file value;
-      });
-  };
+  # Each block of that kind merges the definitions with its own.
+  deferred = deferredAs "block, or function of { name, config }" (
+    value: isSet value || isFunction value
+  );
+  # Keeps the definitions.
+  deferredAs =
+    description: check:
+    lib.mkOptionType {
+      name = "floeDefaults";
+      inherit description check;
+      merge =
+        _:
+        map (d: {
+          inherit (d) file value;
+        });
+    };
 
   plain =
     value:

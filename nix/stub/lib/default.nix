@@ -55,6 +55,7 @@ rec {
   };
 
   id = x: x;
+  warn = text: builtins.trace "warning: ${text}";
   mod = a: b: a - b * (a / b);
   last = list: builtins.elemAt list (builtins.length list - 1);
   take =

@@ -250,6 +250,7 @@ rec {
       item = inner;
       inherit (inner) getSubOptions;
     };
+  lazyAttrsOf = attrsOf;
   attrs = anything;
   # A set with options of its own; the modules are told which name it has.
   submodule =
@@ -260,6 +261,7 @@ rec {
     type {
       name = "submodule";
       description = "submodule";
+      inherit own;
       getSubOptions =
         prefix:
         (modules.evalModules {

@@ -21,6 +21,7 @@ use std::{collections::BTreeMap, fs, path::Path, process::ExitCode};
 const LIBRARY: &[(&str, &str)] = &[
     ("default.nix", include_str!("entry.nix")),
     ("jobs/default.nix", include_str!("../../../../../nix/lib/jobs/default.nix")),
+    ("jobs/modular-service.nix", include_str!("../../../../../nix/lib/jobs/modular-service.nix")),
     ("jobs/options.nix", include_str!("../../../../../nix/lib/jobs/options.nix")),
     ("jobs/schema.json", include_str!("../../../../../nix/lib/jobs/schema.json")),
 ];
