@@ -110,7 +110,8 @@ fn required_paths<'t>(task: &'t Task, store: &str) -> BTreeSet<&'t str> {
             texts.extend(task.templates.iter().map(|template| template.embedded_tmpl.as_str()));
         }
         "exec" | "raw_exec" => {}
-        _ => texts.clear(),
+        // A container's command is in its image, which may be an archive from `dockerTools`.
+        _ => texts = Vec::from_iter(task.config.get("image").and_then(Value::as_str)),
     }
     texts.into_iter().flat_map(|text| find_store_paths(store, text)).collect()
 }
@@ -137,5 +138,18 @@ async fn has_path(ctx: &Ctx, node: &Node, name: &str) -> Result<bool, String> {
         StatusCode::OK => Ok(true),
         StatusCode::NOT_FOUND => Ok(false),
         status => Err(format!("it responds with {status}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_needs_its_image_archive_and_not_its_command() {
+        let archive = format!("/nix/store/{}-shop.tar.gz", "a".repeat(32));
+        let config = serde_json::json!({ "image": format!("docker-archive:{archive}"), "command": archive.replace("shop.tar.gz", "sh") });
+        let task: Task = serde_json::from_value(serde_json::json!({ "Driver": "docker", "Config": config })).unwrap();
+        assert_eq!(required_paths(&task, "/nix/store"), BTreeSet::from([archive.as_str()]));
     }
 }
