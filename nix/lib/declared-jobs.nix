@@ -282,7 +282,7 @@ in
       client:
       map (
         id:
-        "job ${id}: is built for ${baseSystem}, but may be placed on ${label}, which is ${client.system} and cannot run it: set flakeVersion in mkCluster (docs/reference/upgrades.md), or give the job a constraint on \${attr.cpu.arch}"
+        "job ${id}: is built for ${baseSystem}, but may be placed on ${label}, which is ${client.system} and cannot run it: set flakeVersion and jobSystem in mkCluster (docs/reference/upgrades.md)"
       ) (misplacedOn client)
     ) (filter (client: isOld && client.label == label && client.system != baseSystem) clients);
 }

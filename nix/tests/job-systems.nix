@@ -219,6 +219,14 @@ lib.mapAttrs' (name: lib.nameValuePair "job-systems-${name}") {
             system: nixpkgs.legacyPackages.${system} // { hello = nixpkgs.legacyPackages.${system}.busybox; };
         }
       )).group.g.task.t.config.command;
+  manual =
+    expect "${nixpkgs.legacyPackages.${arm}.hello}/bin/hello"
+      (parse
+        (import ./jobs/mixed.nix {
+          floe = self;
+          nixpkgs = nixpkgs.legacyPackages.${x86}.path;
+        }).nixosConfigurations.one.config.services.floe.cluster.jobFiles."report.json"
+      ).report.task.report.config.command;
   rehearsal =
     builtFor x86 [ ]
       (parse

@@ -151,7 +151,7 @@ behaviours! {
     FlakeFindings "flake-findings": Flake since 17 =>
         "`nix flake check` and `floe cluster apply` only warn of a job that cannot run on the hosts, and of a cluster without SSH keys.";
     JobSystems "job-systems": Flake since 17 =>
-        "All jobs are built for the system of the first client by name, without a constraint to it.";
+        "All jobs are built for `jobSystem` or the first client by name, without a constraint to it, and all hosts get their packages.";
     RehearsalSkips "rehearsal-skips": Flake since 17 => "A rehearsal only warns of a job that it leaves out although `skip` does not name it.";
 }
 
