@@ -8,7 +8,12 @@
 let
   inherit (lib) mkOption types;
   cfg = config.services.floe;
-  inherit (cfg.cluster) jobs owner;
+  inherit (cfg.cluster)
+    jobs
+    objects
+    objectsText
+    owner
+    ;
   files = import ./job-files.nix {
     inherit config lib pkgs;
     args = cfg.cluster.jobArguments;
@@ -25,7 +30,22 @@ let
   directory = files.directory jobs;
   command =
     wait:
-    "${lib.getExe cfg.package} cluster jobs -address http://127.0.0.1:${toString cfg.ports.http} -owner ${owner} -prune -wait ${wait} ${directory}";
+    "${lib.getExe cfg.package} cluster jobs -address http://127.0.0.1:${toString cfg.ports.http} -owner ${owner} -prune -wait ${wait} ${
+      lib.optionalString (objects != null) "-objects ${pkgs.writeText "floe-objects.json" objectsText} "
+    }${directory}";
+
+  secretFiles =
+    map (source: source.file) (
+      builtins.concatMap builtins.attrValues (builtins.attrValues (objects.variables or { }))
+    )
+    ++ builtins.catAttrs "clientSecretFile" (builtins.attrValues (objects.authMethods or { }));
+  credentials = lib.genAttrs secretFiles (
+    path: "secret-${builtins.substring 0 16 (builtins.hashString "sha256" path)}"
+  );
+  # Other files may appear only during the activation.
+  copiedFiles = builtins.filter (lib.hasPrefix "/etc/floe/variable-") (
+    builtins.attrNames credentials
+  );
 in
 {
   options.services.floe.cluster = {
@@ -49,6 +69,18 @@ in
       default = false;
       internal = true;
       description = "Whether the host has only the packages of the jobs that may run on it.";
+    };
+    objects = mkOption {
+      type = types.raw;
+      default = null;
+      internal = true;
+      description = "The inventory's `cluster.objects`, with its `cluster.variables` as `variables`. Null if it has neither.";
+    };
+    objectsText = mkOption {
+      type = types.nullOr types.str;
+      default = null;
+      internal = true;
+      description = "The same as `floe cluster jobs -objects` reads it.";
     };
     jobFiles = mkOption {
       type = types.nullOr (types.attrsOf types.str);
@@ -76,12 +108,35 @@ in
       }
     ];
     services.floe.cluster.jobFiles = files.contents jobs;
+    services.floe.cluster.objectsText = lib.mkIf (objects != null) (
+      builtins.toJSON (objects // { inherit credentials; })
+    );
     system.extraDependencies = lib.optional cfg.client.enable (
       if cfg.cluster.selectsPackages then files.packagesFor node jobs else directory
     );
     systemd.services.floe-cluster-jobs = lib.mkIf cfg.server.enable (
-      files.service "floe's cluster jobs" (command "10m")
+      lib.mkMerge [
+        (files.service "floe's cluster jobs" (command "10m"))
+        (lib.mkIf (config.system.configurationRevision or null != null) {
+          environment.FLOE_DECLARED_COMMIT = config.system.configurationRevision;
+        })
+        (lib.mkIf (credentials != { }) {
+          serviceConfig = {
+            LoadCredential = lib.mapAttrsToList (path: name: "${name}:${path}") credentials;
+            # With a default, the unit starts without a file, and floe can name it.
+            SetCredential = map (name: "${name}:\\n") (builtins.attrValues credentials);
+          };
+        })
+      ]
     );
+    system.preSwitchChecks.floe-cluster-secrets = lib.mkIf (cfg.server.enable && copiedFiles != [ ]) ''
+      if [ "$2" = switch ] || [ "$2" = test ]; then
+        ${lib.concatMapStringsSep "\n  " (
+          path:
+          "[ -s ${lib.escapeShellArg path} ] || { echo ${lib.escapeShellArg "floe: the declared secret ${path} is missing or empty: run floe cluster secrets -copy"} >&2; exit 1; }"
+        ) copiedFiles}
+      fi
+    '';
     # A new generation can have the running system, as after a rollback and a revert. A switch starts this unit even then, because it has ended.
     systemd.services.floe-cluster-jobs-trigger = lib.mkIf cfg.server.enable {
       description = "Check floe's cluster jobs after a switch";
@@ -100,7 +155,9 @@ in
     '';
     # For `floe cluster diff` without the flake.
     environment.etc."floe/cluster-jobs.json" = lib.mkIf cfg.server.enable {
-      text = builtins.toJSON { inherit owner directory; };
+      text = builtins.toJSON (
+        { inherit owner directory; } // lib.optionalAttrs (objects != null) { inherit objectsText; }
+      );
     };
     # `floe cluster apply` runs this after the last host.
     environment.etc."floe/cluster-jobs" = lib.mkIf cfg.server.enable {

@@ -13,6 +13,7 @@
     ./shutdown.nix
     ./jobs.nix
     ./cluster-jobs.nix
+    ./placement.nix
     ./rollback.nix
     ./network.nix
     ./checks.nix

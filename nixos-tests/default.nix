@@ -28,6 +28,7 @@ let
         else
           withDefaults inventory;
       jobs = inventory.jobs or null;
+      flakeVersion = inventory.flakeVersion or null;
       modules = [ ./common.nix ];
     }).nodes;
   # One machine, a server and a client in one.
@@ -52,6 +53,7 @@ let
     "install"
     "jobs-converge"
     "lifecycle"
+    "objects"
     "regions"
     "rollback"
     "tailnet"
@@ -77,6 +79,7 @@ builtins.listToAttrs (
       "jobs-converge"
       "jobs-declared"
       "lifecycle"
+      "objects"
       "quorum-loss"
       "raft"
       "reboot"

@@ -25,6 +25,7 @@ case "$1 $2" in
     evaluate "$3"
     jobs=$(test -e "$system/etc/floe/cluster-jobs" && echo true || echo false)
     printf '{{"package": "%s", "mounts": [{{"path": "/", "fsType": "ext4"}}], ' "$system"
+    printf '"placement": %s, ' "$(cat "$system/etc/placement.json" 2>/dev/null || echo null)"
     printf '"loginKeys": {{"root": ["%s"]}}, ' "$(cat key.pub 2>/dev/null || cat /root/.ssh/id_ed25519.pub)"
     printf '"system": "%s-linux", "hasJobs": %s, "disks": [{{"device": "%s"}}]}}' "$(cat architecture 2>/dev/null || uname -m)" $jobs "$disk" ;;
   "path-info --closure-size") echo "$3 $(cat {FLAKE}/closure-size 2>/dev/null || echo 2000000000)" ;;

@@ -19,8 +19,19 @@ let
       };
     in
     {
-      migrate = script "true" // {
+      migrate = lib.recursiveUpdate (script "test -n \"$KEY\"") {
         type = "batch";
+        group.main.volume.data = {
+          type = "host";
+          source = "data";
+        };
+        group.main.task.main = {
+          secret.own = {
+            provider = "nomad";
+            path = "nomad/jobs/migrate";
+          };
+          env.KEY = "\${secret.own.KEY}";
+        };
       };
       web = lib.recursiveUpdate web {
         depends_on.job = "migrate";
@@ -56,6 +67,8 @@ let
         secrets = "files";
         hostNetworks.public.defaultRoute = true;
         extraSecrets = [ "token" ];
+        variables."nomad/jobs/migrate".KEY.file = "key";
+        objects.volumes.data.host = "worker";
         backup.repository = "rest:https://backup.invalid/floe";
         notifications.heartbeat.urlFile = "heartbeat-url";
       };

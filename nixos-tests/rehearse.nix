@@ -103,6 +103,7 @@ let
     let
       declared = import ../nix/lib/declared-files.nix { inherit lib pkgs; };
       configs = builtins.attrValues nodes;
+      inherit (config.services.floe.cluster) objectsText;
       # The script submits the jobs, because it leaves some out.
       manual = condition: lib.mkIf (host.isServer && condition) { wantedBy = mkForce [ ]; };
     in
@@ -141,7 +142,9 @@ let
       };
       # On every VM, so that each has the packages of all jobs.
       environment.etc = lib.mapAttrs' (path: lib.nameValuePair "floe-rehearsal/${path}") (
-        declared.jobs configs // declared.tenancy configs
+        declared.jobs configs
+        // declared.tenancy configs
+        // lib.optionalAttrs (objectsText != null) { "objects.json".text = objectsText; }
       );
     };
 

@@ -118,18 +118,30 @@ def require_skips(left_out: dict[str, str], jobs: list[Json], plan: Json) -> Non
     log.warning("\n".join([*lines, "With flakeVersion in mkCluster, this fails the rehearsal."]))
 
 
-def submit_jobs(server: Vm, jobs: list[Json], variables: Json) -> None:
+def create_objects(server: Vm, jobs: list[Json], variables: Json) -> None:
+    """Creates what the flake declares beside the jobs. Each secret gets a throwaway value, unless `variables` has one."""
+    has_objects = server.execute(f"test -e {DECLARED}/objects.json")[0] == 0
+    objects = json.loads(server.succeed(f"cat {DECLARED}/objects.json")) if has_objects else {}
     # Another region may declare them.
-    for namespace in {job["Namespace"] for job in jobs} - {"default"}:
+    for namespace in {job["Namespace"] for job in jobs} - {"default", *objects.get("namespaces", {})}:
         server.succeed(f"floe namespace apply {shlex.quote(namespace)}")
     for kind in ("node-pool", "namespace"):
         for file in server.succeed(f"find {DECLARED} -path '{DECLARED}/{kind}/*'").split():
             server.succeed(f"floe {kind.replace('-', ' ')} apply {file}")
+    if has_objects:
+        for file in objects["credentials"]:
+            server.succeed(f"mkdir -p $(dirname {shlex.quote(file)}) && od -An -N32 -tx1 /dev/urandom | tr -d ' \\n' >{shlex.quote(file)}")
+        server.succeed(f"mkdir /root/no-jobs && floe cluster jobs -force -wait 1m -owner rehearsal -objects {DECLARED}/objects.json /root/no-jobs >&2")
+    declared = {name.removesuffix("@default") for name in objects.get("variables", {})}
     for name, items in variables.items():
+        verb = "set" if name.removesuffix("@default") in declared else "put"
         path, _, namespace = name.partition("@")
         write(server, "/root/items.json", json.dumps({"Items": items}))
         # A new cluster has no root key at first.
-        server.wait_until_succeeds(shlex.join(["floe", "var", "put", "-namespace", namespace or "default", path, "@/root/items.json"]), timeout=30)
+        server.wait_until_succeeds(shlex.join(["floe", "var", verb, "-namespace", namespace or "default", path, "@/root/items.json"]), timeout=30)
+
+
+def submit_jobs(server: Vm) -> None:
     for directory in server.succeed(f"find {DECLARED} -mindepth 3 -type d").split():
         server.succeed(f"floe job reconcile -wait 1m -owner {directory.split('/')[-1]} {directory} >&2")
 
@@ -186,6 +198,7 @@ def rehearse(plan: Json) -> dict[str, str]:
     server = form_cluster(plan)
     server.succeed(f"mkdir -p /etc/floe-rehearsal && cp -rL /etc/floe-rehearsal {DECLARED}")
     files = {file: read_jobs(server, file) for file in server.succeed(f"find {DECLARED} -mindepth 4 -type f").split()}
+    create_objects(server, [job for own in files.values() for job in own], plan["variables"])
     nodes = [read_api(server, f"/v1/node/{node['ID']}") for node in read_api(server, "/v1/nodes")]
     left_out = choose_left_out(files, plan, nodes)
     require_skips(left_out, [job for own in files.values() for job in own], plan)
@@ -197,7 +210,7 @@ def rehearse(plan: Json) -> dict[str, str]:
             jobs += own
     left_out.update({key_of(job): "it is periodic or parameterized, and was only registered" for job in jobs if is_launcher(job)})
     try:
-        submit_jobs(server, jobs, plan["variables"])
+        submit_jobs(server)
         wait_until_healthy(server, jobs, plan["timeout_seconds"])
     finally:
         for key, reason in sorted(left_out.items()):

@@ -43,11 +43,22 @@ wait_for() {
   done
 }
 
+# Prints only if the command fails. This server has no nodes, so its warnings say nothing about the real cluster.
+quietly() {
+  "$@" >output 2>&1 || { grep -v '^Warning: ' output >&2; return 1; }
+}
+
 apply_tenancy() {
   local file name
-  for file in node-pool/*; do floe node pool apply "$file"; done
-  for file in namespace/*; do floe namespace apply "$file"; done
-  [ -e any-namespace ] || return 0
+  for file in node-pool/*; do quietly floe node pool apply "$file"; done
+  for file in namespace/*; do quietly floe namespace apply "$file"; done
+  if [ ! -e any-namespace ]; then
+    [ "$(<objects.json)" = '{"authMethods":{},"namespaces":{}}' ] && return 0
+    mkdir no-jobs
+    wait_for floe var put check/ready a=b
+    quietly floe cluster jobs -owner check -objects objects.json no-jobs
+    return
+  fi
   for file in jobs/*/*/*; do
     while read -r name; do
       floe namespace apply "${name//\"/}" >/dev/null 2>&1 || true
@@ -61,7 +72,7 @@ submit() {
   export FLOE_COMPAT=0.4.0
   # Only the real cluster knows which images were pushed.
   for file in jobs/*/*/*; do sed -i 's|images\.floe/|images.invalid/|g' "$file"; done
-  for directory in jobs/*/*; do floe job reconcile -owner "${directory##*/}" "$directory"; done
+  for directory in jobs/*/*; do quietly floe job reconcile -owner "${directory##*/}" "$directory"; done
   # Releases wait for their migrations here, so the first round registers their other jobs. In the second, each job meets all others.
   for file in jobs/*/*/* jobs/*/*/*; do
     floe job run -detach "$file" >output 2>&1 || { echo "${file##*/}: $(<output)" >&2 && return 1; }
@@ -70,9 +81,13 @@ submit() {
 
 case $1 in
   agents) validate config ./*.json ;;
-  job-files) validate job jobs/*/*/* ;;
+  job-files)
+    validate job jobs/*/*/*
+    floe cluster place placement.json
+    ;;
   jobs)
     validate job jobs/*/*/*
+    floe cluster place placement.json
     start_server
     apply_tenancy
     submit

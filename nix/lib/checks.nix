@@ -73,14 +73,37 @@ let
     if homeConfigurations == null then
       { any-namespace.text = ""; }
     else
-      declared.tenancy (builtins.attrValues (agentsOf homeConfigurations));
+      declared.tenancy (builtins.attrValues (agentsOf homeConfigurations))
+      // {
+        "objects.json" = json homeObjects;
+      };
+  # Those that the throwaway server can take: it has neither nodes nor secrets.
+  homeObjects =
+    let
+      inherit ((builtins.head (builtins.attrValues (agentsOf homeConfigurations))).services.floe) cluster;
+      objects = if cluster.objects == null then { } else cluster.objects;
+    in
+    removeAttrs objects [
+      "variables"
+      "volumes"
+    ]
+    // {
+      namespaces =
+        lib.genAttrs (server.cluster.check.assume.namespaces or [ ]) (_: { }) // objects.namespaces or { };
+      authMethods = builtins.mapAttrs (_: method: removeAttrs method [ "clientSecretFile" ]) (
+        objects.authMethods or { }
+      );
+    };
+  placement."placement.json" = json (
+    builtins.mapAttrs (_: config: config.services.floe.placement) agents
+  );
 in
 builtins.mapAttrs check (
   if hasAgent then
     {
       agents = lib.mapAttrs' configurationOf agents;
-      jobs = declared.jobs configs // tenancy // { "server.json" = json throwawayServer; };
+      jobs = declared.jobs configs // tenancy // placement // { "server.json" = json throwawayServer; };
     }
   else
-    { job-files = declared.jobs configs; }
+    { job-files = declared.jobs configs // placement; }
 )

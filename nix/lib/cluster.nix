@@ -60,6 +60,19 @@ let
     isOld = keepsOld "job-systems";
   };
 
+  objects =
+    let
+      all = lib.filterAttrs (_: given: given != { }) (
+        cluster.objects // { inherit (cluster) variables; }
+      );
+    in
+    if all == { } then
+      null
+    else if jobs == null then
+      throw "cluster.variables and cluster.objects are deployed with the jobs: pass jobs to mkCluster, or jobs = { } for none"
+    else
+      all;
+
   # The host's end of the tunnels, one to each other host; floe's addresses are those within them.
   wireguard =
     host:
@@ -140,12 +153,25 @@ let
       inherit (cluster) region;
       inherit (machine) datacenter;
       ports.rpc = cluster.rpcPort;
-      cluster = lib.mkIf (jobs != null) {
-        inherit (declaredJobs) jobs;
-        jobArguments = declaredJobs.arguments;
-        selectsPackages = !keepsOld "job-systems";
-        owner = builtins.substring 0 64 "cluster.${cluster.name}";
-      };
+      cluster = lib.mkMerge [
+        (lib.mkIf (jobs != null || objects != null) {
+          inherit (declaredJobs) jobs;
+          inherit objects;
+          jobArguments = declaredJobs.arguments;
+          selectsPackages = !keepsOld "job-systems";
+          owner = builtins.substring 0 64 "cluster.${cluster.name}";
+        })
+        {
+          check = {
+            inherit (cluster) assume;
+            isStrict = !keepsOld "flake-findings";
+            machines = builtins.attrNames (hosts // forPools (_: null));
+            copies = machine.max or 1;
+            hasForeignNamespaces = homeOf found != cluster.region;
+            jobsFile = if builtins.isPath jobs then baseNameOf jobs else "jobs";
+          };
+        }
+      ];
     };
   };
 
@@ -212,6 +238,7 @@ let
         notificationSecrets = builtins.attrNames cluster.notificationSecrets;
         backupSecrets = builtins.attrNames (backupOf host).secrets;
         extraSecrets = builtins.attrNames host.extraSecrets;
+        variableSecrets = builtins.attrNames cluster.variableSecrets;
         federationSecrets = builtins.filter (name: name != null) (
           map (peer: peer.secretName) (builtins.attrValues peers)
         );
@@ -277,7 +304,9 @@ let
         })
         (lib.mkIf host.isServer {
           # The pool `default` is built in.
-          nodePools = builtins.mapAttrs (_: _: { }) (removeAttrs declaredPools [ "default" ]);
+          nodePools = builtins.mapAttrs (_: _: { }) (
+            removeAttrs declaredPools ([ "default" ] ++ builtins.attrNames cluster.objects.nodePools)
+          );
         })
         (lib.mkIf (host.isServer && cluster.federation != null) (federationOf host))
         (lib.mkIf (host.isServer && scaledPools != { }) {

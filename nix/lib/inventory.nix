@@ -50,6 +50,9 @@ let
     notifications = { };
     backup = null;
     federation = null;
+    variables = { };
+    objects = { };
+    assume = { };
   };
   poolKeys = {
     min = 0;
@@ -501,6 +504,168 @@ let
     when (!(isList value && all isSecretName value))
       "${at}.extraSecrets: must be a list of names of files in the secrets directory (lowercase letters, digits and -; not ${list ownSecrets})";
 
+  # The errors of each value of a set, which must be a set too.
+  eachSet =
+    at: example: sets: errorsOf:
+    if !(isAttrs sets) then
+      [ "${at}: must be a set" ]
+    else
+      concatMap (
+        name:
+        let
+          here = "${at}.${if matches "[A-Za-z_][A-Za-z0-9_-]*" name then name else show name}";
+        in
+        if isAttrs sets.${name} then
+          errorsOf here name sets.${name}
+        else
+          [ "${here}: must be a set, such as ${example}" ]
+      ) (attrNames sets);
+
+  givenVariables = givenCluster.variables or { };
+  variableRules = {
+    file = secretRule;
+    generate = rule isBool "true or false";
+  };
+  keyErrors =
+    at: key: source:
+    ruleErrors at variableRules source
+    ++ when (
+      !(source ? file) && source.generate or false != true
+    ) "${at}: has no value; set file = \"NAME\", or generate = true"
+    ++ when (
+      !(source ? file) && !(matches "[A-Za-z0-9_-]{1,64}" key)
+    ) "${at}.file: is missing, and a file cannot be named after this key"
+    ++ when (
+      isFile (source.file or null) && source.generate or false == true
+    ) "${at}: floe generates only files in the secrets directory; give file a name, or remove it";
+  variableErrors =
+    let
+      shapes = eachSet "cluster.variables" "{ DB_PASSWORD.generate = true; }" givenVariables (
+        at: name: keys:
+        when (
+          !(matches "[A-Za-z0-9_~/-]{1,128}(@[A-Za-z0-9_-]+)?" name)
+        ) "${at}: must be a variable's path, or PATH@NAMESPACE"
+        ++ eachSet at "{ file = \"NAME\"; }; a value would be in the Nix store" keys keyErrors
+      );
+      isMixed = name: builtins.any (use: use.file == name && !use.generate) secretUses;
+    in
+    if shapes != [ ] || objectErrors != [ ] then
+      shapes
+    else
+      map (use: "cluster.variables: the file ${use.file} is generated for one key, and not for another") (
+        filter (use: use.generate && isMixed use.file) secretUses
+      );
+  # A generated file without a name is called NAMESPACE.PATH.KEY, with dots for the path's slashes.
+  sourceOf =
+    name: key: source:
+    let
+      parts = filter isString (builtins.split "@" "${name}@default");
+      path = builtins.replaceStrings [ "/" ] [ "." ] (builtins.head parts);
+    in
+    {
+      file = source.file or "${builtins.elemAt parts 1}.${path}.${key}";
+      generate = source.generate or false;
+    };
+  variableSources = builtins.mapAttrs (name: builtins.mapAttrs (sourceOf name)) givenVariables;
+
+  givenObjects = givenCluster.objects or { };
+  # floe checks each object itself, with the code that the servers use.
+  objectKeys = {
+    namespaces = { };
+    nodePools = { };
+    policies = { };
+    roles = { };
+    authMethods = { };
+    bindingRules = { };
+    volumes = { };
+  };
+  isClientName = name: isString name && hosts.${name}.isClient or false;
+  objectErrors = eachSet "cluster.objects" "{ NAME = { }; }" givenObjects (
+    at: kind: objects:
+    unknown "cluster.objects" objectKeys { ${kind} = null; }
+    ++ eachSet at "{ description = \"...\"; }" objects (
+      at: _: object:
+      when (
+        kind == "volumes" && !(isClientName (object.host or null))
+      ) "${at}.host: must be one of the hosts that run tasks"
+      ++ when (
+        kind == "authMethods" && object ? clientSecretFile && !(secretRule.holds object.clientSecretFile)
+      ) "${at}.clientSecretFile: must be ${secretRule.what}"
+      ++ when (
+        kind == "authMethods" && object.config.OIDCClientSecret or null != null
+      ) "${at}.config.OIDCClientSecret: would be in the Nix store; use clientSecretFile"
+      ++ when (
+        kind == "policies" && builtins.isPath (object.rules or null)
+      ) "${at}.rules: must be a set or text; read a file with builtins.readFile"
+    )
+  );
+
+  variablePath =
+    file:
+    if isFile file then
+      file
+    else
+      "${if secretPrefix == null then secretPrefixes.files else secretPrefix}variable-${file}";
+  secretUses =
+    concatMap builtins.attrValues (builtins.attrValues variableSources)
+    ++
+      map
+        (method: {
+          file = method.clientSecretFile;
+          generate = false;
+        })
+        (
+          filter (method: method ? clientSecretFile) (builtins.attrValues (givenObjects.authMethods or { }))
+        );
+  # The secrets that floe delivers to the servers, by name.
+  variableSecrets = builtins.listToAttrs (
+    map (use: {
+      name = use.file;
+      value = {
+        inherit (use) generate;
+        path = variablePath use.file;
+      };
+    }) (filter (use: !(isFile use.file)) secretUses)
+  );
+  # Both with each secret's name replaced by its path on a server.
+  variables = builtins.mapAttrs (
+    _: builtins.mapAttrs (_: source: source // { file = variablePath source.file; })
+  ) variableSources;
+  objects =
+    objectKeys
+    // givenObjects
+    // {
+      authMethods = builtins.mapAttrs (
+        _: builtins.mapAttrs (key: value: if key == "clientSecretFile" then variablePath value else value)
+      ) (givenObjects.authMethods or { });
+    };
+
+  namesRule = rule isStrings "a list of names";
+  assumeRules = {
+    hosts = setRule;
+    namespaces = namesRule;
+    jobs = namesRule;
+    variables = namesRule;
+    unchecked = namesRule;
+  };
+  assumedHostRules = {
+    volumes = namesRule;
+    devices = rule (
+      value: isList value && all (matches "[^/]+/[^/]+") value
+    ) "a list of vendors and types, such as [ \"amd/gpu\" ]";
+    meta = rule (value: isAttrs value && all isString (builtins.attrValues value)) "a set of strings";
+  };
+  assumeErrors =
+    if !(isAttrs cluster.assume) then
+      [ "cluster.assume: must be a set, such as { jobs = [ \"db\" ]; }" ]
+    else
+      ruleErrors "cluster.assume" assumeRules cluster.assume
+      ++ eachSet "cluster.assume.hosts" "{ volumes = [ \"data\" ]; }" (cluster.assume.hosts or { }) (
+        at: name: host:
+        when (!(isClientName name)) "${at}: is none of the hosts that run tasks"
+        ++ ruleErrors at assumedHostRules host
+      );
+
   hasTailnet = cluster.tailnet != null;
   tailnetErrors =
     when (hasTailnet && !(matches "([a-z0-9][a-z0-9-]*\\.)+[a-z][a-z0-9-]*" cluster.tailnet))
@@ -601,6 +766,9 @@ let
         hcloudTokenFile
         notifications
         notificationSecrets
+        objects
+        variables
+        variableSecrets
         ;
     };
   givenWireguard = if isAttrs cluster.wireguard then cluster.wireguard else { };
@@ -1115,6 +1283,9 @@ let
     ++ floatingIpErrors
     ++ notificationErrors
     ++ backupErrors
+    ++ variableErrors
+    ++ objectErrors
+    ++ assumeErrors
     ++ federationErrors
     ++ when (
       has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)

@@ -12,6 +12,8 @@
   federationSecrets ? [ ],
   # The names of the operator's own secrets for this host.
   extraSecrets ? [ ],
+  # The names of the secrets of cluster.variables and cluster.objects.
+  variableSecrets ? [ ],
   # Finds a file beside the inventory.
   find,
 }:
@@ -32,6 +34,7 @@ let
       ++ (if hasHcloudToken then [ "hcloud-token" ] else [ ])
       ++ notifyNames
       ++ federationNames
+      ++ map (name: "variable-${name}") variableSecrets
     else
       [ ]
   );

@@ -1,4 +1,5 @@
-# Cases for mkCluster's checks, which cluster_checks.py runs. One with `says` must fail with that text, and the others must pass.
+# Cases for mkCluster's checks, which cluster_checks.py runs. One with `says` must fail with that text, and the others must pass. One that is
+# `silent` must print nothing, and one with `warns` that text.
 let
   inherit (import ./stubbed.nix) self lib pkgs;
   single = {
@@ -14,6 +15,9 @@ let
   run =
     {
       says ? null,
+      warns ? "",
+      silent ? false,
+      flakeVersion ? null,
       check ? "jobs",
       region ? null,
       system ? "x86_64-linux",
@@ -23,14 +27,19 @@ let
     }:
     let
       cluster = self.lib.mkCluster {
-        inherit inventory jobs;
+        inherit inventory jobs flakeVersion;
         modules = [ (args: { services.floe = if builtins.isFunction floe then floe args else floe; }) ];
       };
       built = cluster.checks.${system}.${if region == null then check else "${check}-${region}"};
     in
     assert built.system == system;
     {
-      inherit check says;
+      inherit
+        check
+        says
+        warns
+        silent
+        ;
       files = builtins.mapAttrs (_: file: file.text or (builtins.readFile file.source)) built.files;
     };
 
@@ -68,8 +77,162 @@ let
     };
   };
   template = ../../templates/default/jobs.nix;
+
+  # A new flake with three hosts, and these changes to its inventory.
+  acme = changes: jobs: {
+    inherit jobs;
+    flakeVersion = 17;
+    inventory = lib.recursiveUpdate {
+      cluster = single.cluster // {
+        datacenter = "fsn1";
+        hostNetworks.public.defaultRoute = true;
+      };
+      hosts = builtins.mapAttrs (_: host: host // { role = "both"; }) {
+        db-1 = {
+          address = "192.0.2.1";
+          modules = [ { services.floe.client.hostVolumes.pgdata.path = "/srv/pg"; } ];
+        };
+        gpu-1 = {
+          address = "192.0.2.2";
+          class = "gpu";
+        };
+        web-1.address = "192.0.2.3";
+      };
+    } changes;
+  };
+  mistake = says: fields: acme { } { a = job fields; } // { inherit says; };
+  correct = changes: fields: acme changes { a = job fields; } // { silent = true; };
+  withObjects = says: objects: acme { cluster = { inherit objects; }; } { } // { inherit says; };
+  onClass = value: {
+    constraint = {
+      attribute = "$\${node.class}";
+      inherit value;
+    };
+  };
+  mounting = source: {
+    group.g.volume.data = {
+      inherit source;
+      type = "host";
+    };
+  };
+  pinnedPort = job (onClass "gpu" // { group.g.network.port.http.static = 9000; });
+  withPassword = lib.recursiveUpdate (reading "a") {
+    group.g.task.t.env.P = "$\${secret.a.PASSWORD}";
+  };
+  withGpu.group.g.task.t.resources.device."nvidia/gpu".count = 1;
+  backedUp = lib.recursiveUpdate (mounting "pgdata") { group.g.backup.schedule = "@daily"; };
 in
 builtins.mapAttrs (_: run) {
+  new-template = acme { } template // {
+    silent = true;
+  };
+  datacenter = mistake ''there is no datacenter "dc1"; the inventory has: fsn1'' {
+    datacenters = [ "dc1" ];
+  };
+  class = mistake ''did you mean "gpu"?'' (onClass "gpus");
+  pool = mistake ''no host in the node pool "gpu"'' { node_pool = "gpu"; };
+  volume = mistake ''did you mean "pgdata"?'' (mounting "pg-data");
+  volume-elsewhere = mistake ''missing host volume "pgdata"'' (onClass "gpu" // mounting "pgdata");
+  network = mistake ''did you mean "public"?'' { group.g.network.port.http.host_network = "pubilc"; };
+  driver = mistake ''did you mean "docker"?'' { group.g.task.t.driver = "dockr"; };
+  raw-exec =
+    acme { } {
+      a.group.g.task.t = {
+        driver = "raw_exec";
+        config.command = "/bin/true";
+      };
+    }
+    // {
+      says = "no host with the driver";
+    };
+  device = mistake "nvidia/gpu" withGpu;
+  dependency = mistake ''there is no job "migration"'' (after "migration");
+  copies = mistake "has room for only 3" {
+    group.g.count = 4;
+    group.g.network.port.http.static = 9001;
+  };
+  one-port =
+    acme { } {
+      first = pinnedPort;
+      second = pinnedPort;
+    }
+    // {
+      says = ''job "second": group "g" cannot be placed'';
+    };
+  no-ingress = mistake "no host serves a.example.com" site;
+  no-repository = mistake "set cluster.backup" backedUp;
+  undeclared-key = mistake ''there is no declared key "PASSWORD"'' withPassword;
+  file-is-named = acme { } ./jobs/shop.nix // {
+    says = ''shop.nix: job "'';
+  };
+  mac-mistake = mistake "pg-data" (mounting "pg-data") // {
+    system = "aarch64-darwin";
+    check = "job-files";
+  };
+  old-flake = mistake null (mounting "pg-data") // {
+    flakeVersion = null;
+    warns = ''did you mean "pgdata"?'';
+  };
+  dockerfile = {
+    jobs.a.group.g.task.t = {
+      driver = "docker";
+      config.build.context = ".";
+    };
+    says = "cannot use build: name an image from floe image push, or build one with dockerTools";
+  };
+
+  with-ingress = correct { hosts.web-1.ingress = true; } site;
+  with-gpu = correct { hosts.gpu-1.gpu = true; } withGpu;
+  with-repository = correct { cluster.backup.repository = "s3:https://s3.example.com/b"; } backedUp;
+  with-declared-key = correct {
+    cluster.variables."nomad/apps/a".PASSWORD.generate = true;
+  } withPassword;
+  with-assumed-variable = correct { cluster.assume.variables = [ "nomad/apps/a" ]; } withPassword;
+  with-assumed-job = correct { cluster.assume.jobs = [ "db" ]; } (after "db");
+  with-assumed-volume = correct { cluster.assume.hosts.web-1.volumes = [ "own" ]; } (mounting "own");
+  with-assumed-namespace = correct { cluster.assume.namespaces = [ "team" ]; } {
+    namespace = "team";
+  };
+  unchecked = correct { cluster.assume.unchecked = [ "a" ]; } (mounting "own");
+  with-objects = correct {
+    cluster.objects = {
+      namespaces.team = { };
+      volumes."own@team".host = "web-1";
+      policies.read.rules.node.policy = "read";
+      roles.staff.policies = [ "read" ];
+    };
+  } (mounting "own" // { namespace = "team"; });
+  with-autoscaled-pool =
+    correct
+      {
+        cluster.privateNetwork = "192.0.2.0/24";
+        pools.burst = {
+          max = 5;
+          serverTypes = [ "cx33" ];
+          locations = [ "fsn1" ];
+          network = 1;
+        };
+      }
+      {
+        node_pool = "burst";
+        group.g.count = 5;
+        group.g.network.port.http.static = 9001;
+      };
+  manual = {
+    inventory = ./declared/hosts.nix;
+    flakeVersion = 17;
+    silent = true;
+    jobs = {
+      app = "shop";
+      job.web = job (mounting "uploads");
+    };
+  };
+  policy-does-not-parse = withObjects "policy p: " { policies.p.rules = "namespace {"; };
+  role-without-its-policy = withObjects "role r: " { roles.r.policies = [ "absent" ]; };
+  namespace-twice = withObjects "remove one" { namespaces.team = { }; } // {
+    floe.namespaces.team = { };
+  };
+
   no-jobs = { };
   template.jobs = template;
   arm-operator = {

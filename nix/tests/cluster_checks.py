@@ -21,7 +21,7 @@ def run(programs: str, check: str, files: dict[str, str]) -> subprocess.Complete
         # As in a build, the script is not root.
         user = 65534 if os.getuid() == 0 else os.getuid()
         subprocess.run(["chown", "-hR", str(user), directory], check=True)
-        environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HOME": "/nonexistent"}
+        environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HOME": "/nonexistent", "NIX_BUILD_TOP": directory}
         command = ["bash", "-c", SCRIPT.read_text(), SCRIPT.name, check]
         return subprocess.run(command, cwd=directory, env=environment, user=user, text=True, capture_output=True, check=False)
 
@@ -37,7 +37,7 @@ def main(floe: str) -> None:
     for name, result in results.items():
         output, says = result.stdout + result.stderr, cases[name]["says"]
         is_right = result.returncode == 0 if says is None else result.returncode != 0 and says in output
-        if not is_right:
+        if not is_right or cases[name]["warns"] not in output or (cases[name]["silent"] and output):
             wrong += 1
             print(f"{name}: expected {says or 'a pass'}, but the status is {result.returncode}: {output}", file=sys.stderr)
     print(f"  cases of mkCluster's checks: {len(cases) - wrong} of {len(cases)}", file=sys.stderr)

@@ -40,6 +40,7 @@ let
     import ./hetzner.nix { inherit self nixpkgs; }
     // import ./job-systems.nix { inherit self nixpkgs; }
     // import ./inventory-modules { inherit self nixpkgs; }
+    // import ./declared { inherit self nixpkgs; }
     // import ./modular-services.nix { inherit self nixpkgs; }
     // import ./package.nix { inherit self pkgs; }
     // import ./rehearsals.nix { inherit self pkgs; };

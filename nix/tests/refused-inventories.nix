@@ -83,6 +83,46 @@ let
     }) change;
 in
 {
+  a-secret-in-the-inventory = {
+    inventory = with' { cluster.variables."nomad/apps/shop".KEY = "s3cret"; };
+    says = "a value would be in the Nix store";
+  };
+  a-key-without-a-value = {
+    inventory = with' { cluster.variables.mail.KEY = { }; };
+    says = "cluster.variables.mail.KEY: has no value";
+  };
+  a-secret-file-in-the-store = {
+    inventory = with' { cluster.variables.mail.KEY.file = "/nix/store/a-key"; };
+    says = "cluster.variables.mail.KEY.file: must be the name of a file";
+  };
+  a-file-that-is-generated-and-supplied = {
+    inventory = with' {
+      cluster.variables.mail = {
+        A.file = "key";
+        B = {
+          file = "key";
+          generate = true;
+        };
+      };
+    };
+    says = "the file key is generated for one key, and not for another";
+  };
+  an-unknown-kind-of-object = {
+    inventory = with' { cluster.objects.quotas.a = { }; };
+    says = "cluster.objects.quotas: unknown key";
+  };
+  a-volume-on-a-server = {
+    inventory = with' { cluster.objects.volumes.data.host = "a"; };
+    says = "cluster.objects.volumes.data.host: must be one of the hosts that run tasks";
+  };
+  a-client-secret-in-the-inventory = {
+    inventory = with' { cluster.objects.authMethods.sso.config.OIDCClientSecret = "s3cret"; };
+    says = "use clientSecretFile";
+  };
+  an-assumption-about-no-host = {
+    inventory = with' { cluster.assume.hosts.d.volumes = [ "data" ]; };
+    says = "cluster.assume.hosts.d: is none of the hosts";
+  };
   a-pool-behind-wireguard = {
     inventory = tunnelled (pooled { });
     says = "pools: cannot be combined with WireGuard";

@@ -22,6 +22,12 @@
     #   hostKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIReplaceWithTheKeyOfYourStorageServer0000000";
     # };
 
+    # The secrets of your apps: generated once, or from a file that you create in ~/.floe-secrets/CLUSTER. See docs/reference/declarations.md in floe.
+    # variables.example = {
+    #   PASSWORD.generate = true;
+    #   TOKEN.file = "example-token";
+    # };
+
     # Where problems are reported. Each ...File names a file that you create in ~/.floe-secrets/CLUSTER. See docs/guide/monitoring.md in floe.
     # notifications = {
     #   webhook.chat = {

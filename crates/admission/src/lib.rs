@@ -27,6 +27,7 @@ mod node_features;
 mod node_values;
 mod pending;
 mod pipeline;
+pub mod placement;
 mod prefill;
 mod preserve;
 mod propagation;

@@ -161,6 +161,18 @@ pub fn variable_use(state: &State, (job, group): (&Job, &TaskGroup), variable: &
     found
 }
 
+/// The keys that a job's `secret` blocks use, by variable. Paths that only the node can compute are missed.
+pub(crate) fn used_keys(job: &Job, state: &State) -> BTreeMap<VariableKey, BTreeSet<String>> {
+    let mut used: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (group, task) in job.task_groups.iter().flat_map(|group| group.tasks.iter().map(move |task| (group, task))) {
+        let check = TaskCheck { job, group, task, state, variables: VariableAccess::default() };
+        for (secret, variable) in task.secrets.iter().filter_map(|secret| Some((secret, check.variable_of(secret)?))) {
+            used.entry(variable).or_default().extend(References::of(job, group, task).keys_of(&secret.name).cloned());
+        }
+    }
+    used
+}
+
 fn literal_paths<'t>(task: &'t Task, functions: &[&str]) -> BTreeSet<&'t str> {
     delimited_templates(task).flat_map(|(text, delimiters)| literal_calls_of(functions, text, &delimiters)).map(|(_, path)| path).collect()
 }

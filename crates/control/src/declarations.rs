@@ -72,6 +72,19 @@ pub enum Standing {
     Older,
 }
 
+/// Which of its jobs a server submits after a plain switch or a boot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// None, because the cluster has newer ones.
+    None,
+    /// Those that the last deployment left unfinished.
+    Unfinished,
+    /// Those, and the jobs whose declaration has changed. Manual changes to the others stay.
+    Redeclared,
+    /// All, because the record does not say which have changed.
+    All,
+}
+
 impl Record {
     /// Reads the items of the variable, which was last written at `modify_time`.
     ///
@@ -122,6 +135,16 @@ impl Record {
         if is_newer { Standing::Newer } else { Standing::Older }
     }
 
+    /// The jobs that a server of this standing submits.
+    pub fn selection(&self, standing: Standing) -> Selection {
+        match standing {
+            Standing::Older => Selection::None,
+            Standing::Current => Selection::Unfinished,
+            Standing::Newer if self.job_digests.is_empty() => Selection::All,
+            Standing::Newer => Selection::Redeclared,
+        }
+    }
+
     /// Makes a revision the current one.
     pub fn deploy(&mut self, revision: &str, time: Timestamp, refused: Vec<UnappliedJob>) {
         self.revisions.retain(|known| known != revision);
@@ -163,6 +186,14 @@ mod tests {
         assert_eq!(standings(None, 20), [Older, Current, Newer]);
         assert_eq!(standings(Some(4), 5), [Older, Current, Newer]);
         assert_eq!(Record::from_items(&record.to_items(), Timestamp(30)).unwrap(), record);
+    }
+
+    #[test]
+    fn only_a_deployment_submits_jobs_that_were_accepted_before() {
+        let selections = |record: Record| [Older, Current, Newer].map(|standing| record.selection(standing));
+        assert_eq!(selections(Record::default()), [Selection::None, Selection::Unfinished, Selection::All]);
+        let record = Record { job_digests: vec!["a".to_owned()], ..Record::default() };
+        assert_eq!(selections(record), [Selection::None, Selection::Unfinished, Selection::Redeclared]);
     }
 
     #[test]

@@ -45,6 +45,7 @@ pub mod clock;
 pub mod cron;
 pub mod deadline;
 pub mod declarations;
+pub mod declared_objects;
 pub mod drain;
 pub mod evidence;
 pub mod floating_ip;

@@ -71,6 +71,8 @@ pub struct Cluster {
     pub hcloud_token_file: Option<String>,
     /// The notification secrets of the servers: each one's name in the secrets directory, and its path on a server.
     pub notification_secrets: BTreeMap<String, String>,
+    /// The secret files of declared variables and objects, by their names in the secrets directory. Only servers get them.
+    pub variable_secrets: BTreeMap<String, VariableSecret>,
     /// What the hosts need for the backup repository; `None` without one.
     pub backup: Option<Backup>,
     /// How secrets reach the hosts; `None` if the operator installs them, and hosts join with tokens.
@@ -83,6 +85,15 @@ pub struct Cluster {
     pub federation: Option<Federation>,
     /// The MagicDNS domain of the tailnet through which the agents communicate, if any.
     pub tailnet: Option<String>,
+}
+
+/// A secret file of a declared variable or object.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct VariableSecret {
+    /// Its path on a server.
+    pub path: String,
+    /// Whether floe creates it with a random value.
+    pub generate: bool,
 }
 
 /// A cluster's links to other regions.

@@ -33,6 +33,11 @@ pub(crate) enum ClusterCommand {
     Secrets(SecretsArgs),
     /// Reconcile the jobs that all servers declare, unless the cluster has these or newer ones; the NixOS module runs this
     Jobs(ClusterJobsArgs),
+    /// Place the declared jobs on the declared hosts, without an agent; nix flake check runs this
+    Place {
+        /// What the flake's NixOS configurations say about their machines
+        file: PathBuf,
+    },
     /// Validate an inventory and summarize it; needs neither Nix nor an agent
     #[command(after_help = "Exit code: 0 if all inventories are valid, 1 otherwise.\n\
         To check the jobs and the agents' configurations too, run nix flake check.")]
@@ -246,6 +251,9 @@ fn url_or_file(text: &str) -> std::io::Result<String> {
 pub(crate) struct ClusterJobsArgs {
     #[command(flatten)]
     pub(crate) jobs: super::JobReconcileArgs,
+    /// File with the secrets and other objects to write before the jobs, as the NixOS module generates it
+    #[arg(long, value_name = "FILE")]
+    pub(crate) objects: Option<PathBuf>,
     /// Submit the jobs now, even if the cluster has these or newer ones, or nodes lack their packages
     #[arg(long)]
     pub(crate) force: bool,

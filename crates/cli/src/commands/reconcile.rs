@@ -146,6 +146,14 @@ pub(super) async fn run(client: &ApiClient, args: &JobReconcileArgs, scope: &Sco
     Ok(counts)
 }
 
+/// The jobs of a directory, each with the name of its file.
+pub(super) fn declared_jobs(folder: &Path, owner: &Owner) -> anyhow::Result<Vec<(String, source::Source)>> {
+    let (files, mut counts) = (job_files(folder)?, OutcomeCounts { is_quiet: true, ..OutcomeCounts::default() });
+    let namespaces = read(&files, &mut SharedFiles::scan(&files), owner, DEFAULT_NAMESPACE, &mut counts);
+    anyhow::ensure!(counts.errors.is_empty(), "{}", counts.errors.join("\n"));
+    Ok(namespaces.into_values().flat_map(|declared| declared.jobs.into_values()).collect())
+}
+
 /// Reads all job files, grouped by namespace. An invalid file is reported and does not stop the others from being read.
 fn read(
     files: &[PathBuf],
@@ -214,7 +222,7 @@ pub(super) fn job_files(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Waits until the agent responds and knows a leader.
-async fn wait_for_leader(client: &ApiClient, timeout: Nanos) -> anyhow::Result<()> {
+pub(super) async fn wait_for_leader(client: &ApiClient, timeout: Nanos) -> anyhow::Result<()> {
     let started = Instant::now();
     loop {
         let reason = match client.get::<String>("/v1/status/leader", &[]).await {
@@ -242,7 +250,7 @@ pub(super) fn held_back(status: &RecoveryStatus) -> anyhow::Error {
     anyhow::anyhow!("no job was submitted to this empty cluster: {}", status.reason)
 }
 
-async fn wait_for_recovery(client: &ApiClient, timeout: Nanos) -> anyhow::Result<()> {
+pub(super) async fn wait_for_recovery(client: &ApiClient, timeout: Nanos) -> anyhow::Result<()> {
     let (started, mut reported) = (Instant::now(), String::new());
     loop {
         let (error, interval) = match recovery_status(client).await {

@@ -97,7 +97,13 @@ fn jobs_wait_until_the_node_has_their_packages() {
         let follow = || world.floe(&["releases", "status", "-monitor", "site"]).ok();
         declare_app(world, &format!("{}/bin/start", nix.build_wrapper("echo schema 1")));
         assert!(nix.is_collected());
-        let unit = Running::start(command(world, &["-wait", "1m"]));
+        assert_contains(
+            &run(world, &["-explain", "/"]).ok(),
+            &["The jobs wait until these nodes are switched and have their packages: n1"],
+        );
+        let mut unit = command(world, &["-wait", "1m"]);
+        unit.env("FLOE_DECLARED_COMMIT", "c0ffee");
+        let unit = Running::start(unit);
         unit.wait_for("have their packages: n1");
         agent.api().wait_problem_text(PROBLEM, Some("-wrapper"));
         agent.api().wait_problem_text(PROBLEM, Some("floe cluster apply"));
@@ -105,6 +111,7 @@ fn jobs_wait_until_the_node_has_their_packages() {
         nix.build_wrapper("echo schema 1");
         assert!(unit.wait().success());
         assert_contains(&follow(), &["schema 1"]);
+        assert_eq!(agent.api().get("/v1/release/site")["Commit"], "c0ffee");
         agent.api().wait_problem_text(PROBLEM, None);
 
         // A binary cache is as good as a switch.

@@ -48,6 +48,7 @@ mod cluster;
 mod cluster_add;
 mod cluster_flake;
 mod cluster_jobs;
+mod cluster_objects;
 mod commands;
 mod compose;
 mod containers;

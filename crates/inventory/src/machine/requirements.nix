@@ -26,11 +26,13 @@ let
     user:
     config.environment.etc ? "ssh/authorized_keys.d/${user}"
     && authorized.${user}.keys ++ authorized.${user}.keyFiles == [ ];
+  placement = config.services.floe.placement or null;
   partitions =
     disk: if disk.content.type or null == "gpt" then attrValues disk.content.partitions else [ ];
 in
 {
   inherit (pkgs.stdenv.hostPlatform) system;
+  placement = if placement == null then null else builtins.toJSON placement;
   kernel = config.boot.kernelPackages.kernel.version;
   disks = map (disk: {
     inherit (disk) device;

@@ -23,6 +23,8 @@ pub struct Requirements {
     pub mounts: Vec<Mount>,
     /// Whether it declares cluster jobs.
     pub has_jobs: bool,
+    /// Its part of the check of the placements, as JSON; `None` if its floe has no such check.
+    pub placement: Option<String>,
     /// The store path of floe.
     pub package: String,
     /// Its binary caches.

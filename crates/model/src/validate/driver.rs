@@ -55,7 +55,7 @@ pub fn config(report: &mut Report, driver: &str, config: &BTreeMap<String, Value
     let Some(known) = keys::for_driver(driver) else { return };
     report.within("config", |r| {
         if runs_images(driver) && config.contains_key(crate::container::BUILD_KEY) {
-            return r.error("only floe deploy builds images; use that, or replace build with an image from floe image push");
+            return r.error("only floe deploy builds images; use that, or replace build with an image from floe image push or, in a flake, from dockerTools");
         }
         for (key, value) in config {
             match known.iter().find(|(name, _)| name == key) {

@@ -125,7 +125,10 @@ async fn try_edit(ctx: &Ctx, key: &VariableKey, edit: &VariableEdit) -> Result<O
     let change = Box::new(VariableChange::Put { key: key.clone(), items: encrypt(server, key, &new).await?, check_index });
     let mut keys = Vec::new();
     if state.cluster_version() >= floe_model::traffic::ALARMS_SINCE {
-        keys.extend(changed.iter().filter(|key| readers.iter().any(|reader| reader.keys().contains(key))).cloned());
+        // A problem would advise setting the earlier value of these keys again, and a new key had none.
+        keys.extend(
+            changed.iter().filter(|key| old.contains_key(*key) && readers.iter().any(|reader| reader.keys().contains(key))).cloned(),
+        );
     }
     let (index, outcome) = match server.propose(Command::ChangeSecret { change, readers: rolled, keys }).await {
         Err(ServerError::Refused(Refusal::Variable(VariableRefusal::Conflict { .. }))) => return Ok(None),

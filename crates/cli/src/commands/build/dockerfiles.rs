@@ -192,8 +192,17 @@ impl Recipe {
         }
         let file = Path::new(&recipe.context).join(dockerfile);
         let shown: PathBuf = directory.join(&file).components().collect();
+        ensure!(shown.is_file() || !is_in_nix_build(), "{DECLARED_BUILD}");
         ensure!(shown.is_file(), "there is no Dockerfile at {}", shown.display());
         recipe.options.push(format!("--file={}", file.display()));
         Ok(recipe)
     }
+}
+
+const DECLARED_BUILD: &str =
+    "a job that a flake declares cannot use build: name an image from floe image push, or build one with dockerTools";
+
+/// The flake's checks and a host's system validate copies of the job files, which have no Dockerfile beside them.
+fn is_in_nix_build() -> bool {
+    std::env::var_os("NIX_BUILD_TOP").is_some() && std::env::var_os("IN_NIX_SHELL").is_none()
 }

@@ -76,7 +76,8 @@ pub(super) async fn diff(global: &Global, args: &InventoryArgs, counts_jobs: boo
         if args.json {
             reports.push(json!({
                 "File": comparison.file, "Address": client.address(), "Equal": is_region_equal, "Differences": differences,
-                "Generations": generations, "Jobs": differing_jobs,
+                "Generations": generations, "Jobs": differing_jobs.as_ref().map(|differing| &differing.jobs),
+                "Objects": differing_jobs.as_ref().map(|differing| &differing.objects),
             }));
         } else {
             if differences.is_empty() && has_differing_jobs {
@@ -85,7 +86,7 @@ pub(super) async fn diff(global: &Global, args: &InventoryArgs, counts_jobs: boo
                 show::diff(&subject, client.address(), declared, &differences);
             }
             generations::show(&generations);
-            jobs::diff::show(&differing_jobs.unwrap_or_default());
+            differing_jobs.unwrap_or_default().show();
         }
     }
     comparison.print_json(reports)?;

@@ -9,6 +9,8 @@ mod init;
 mod jobs;
 mod nix;
 mod notify;
+mod objects;
+mod placement;
 mod project;
 mod query;
 mod recipient;
@@ -43,6 +45,7 @@ pub(super) fn command(global: &Global, command: &ClusterCommand) -> anyhow::Resu
         }
         ClusterCommand::Secrets(args) => secrets::command(args, global.region.as_deref()),
         ClusterCommand::Jobs(args) => super::block_on(jobs::command(super::client(global)?, args)),
+        ClusterCommand::Place { file } => placement::command(file),
         ClusterCommand::Check(args) => check(args),
         ClusterCommand::Diff { inventory, jobs } => super::block_on(compare::diff(global, inventory, *jobs)),
         ClusterCommand::Plan { inventory, fresh } => super::block_on(compare::plan(global, inventory, *fresh)),

@@ -14,6 +14,9 @@ use floe_model::{
     release::{RELEASES_SINCE, ReleaseAction},
 };
 
+/// Has the commit of the flake that declares the jobs. An argument would make an older server's script fail.
+const COMMIT_VARIABLE: &str = "FLOE_DECLARED_COMMIT";
+
 impl Reconciler<'_> {
     /// The app that the namespace's files name. It has all the jobs there.
     pub(super) fn named_app(&self) -> Option<&str> {
@@ -139,6 +142,7 @@ impl Reconciler<'_> {
             jobs: jobs.iter().map(|job| (*job).clone()).collect(),
             submission: first.filter(|_| submissions.all(|other| other == first)).cloned(),
             person: self.owner.name().to_owned(),
+            commit: std::env::var(COMMIT_VARIABLE).unwrap_or_default(),
             prune: self.args.prune && self.declared.is_complete,
             keep: kept.filter(|id| jobs.iter().all(|job| job.id != **id)).cloned().collect(),
             // Every server reconciles, at each boot and after each failure.

@@ -24,6 +24,23 @@ fn a_crash_after_var_set_names_the_key() {
 }
 
 #[test]
+fn a_new_key_has_no_earlier_value_to_go_back_to() {
+    world(|world| {
+        let agent = world.agent("n1").set(|c| c["keyring"] = json!({ "file": { "path": kek(world, "a.kek") } })).start();
+        wait_keys_settled(&agent);
+        agent.api().submit(&service("web", "exec sleep 10000").group(|g| {
+            g["Tasks"][0]["Secrets"] = json!([{ "Name": "s", "Provider": "nomad", "Path": "nomad/jobs/web" }]);
+            g["Tasks"][0]["Env"]["P"] = json!("${secret.s.KEY}");
+        }));
+        let is_suspect = |value: &str| {
+            world.floe(&["var", "set", "-detach", "nomad/jobs/web", &format!("KEY={value}")]).ok();
+            !agent.api().get("/v1/job/web")["SecretChange"].is_null()
+        };
+        assert_eq!(["first", "second"].map(is_suspect), [false, true]);
+    });
+}
+
+#[test]
 fn the_result_of_an_update_reaches_the_clusters_own_receivers() {
     world(|world| {
         let webhook = Webhook::start();

@@ -15,6 +15,7 @@ pub(crate) fn declared(hosts: impl IntoIterator<Item = Host>) -> DeclaredCluster
         keyring_key_file: None,
         hcloud_token_file: None,
         notification_secrets: Default::default(),
+        variable_secrets: Default::default(),
         backup: None,
         secrets: None,
         host_secret_file: None,

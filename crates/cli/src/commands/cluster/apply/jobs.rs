@@ -36,7 +36,8 @@ impl Apply<'_> {
 
     /// Runs `floe cluster jobs` on a server. Returns whether it succeeded, and its output.
     fn run_jobs(&self, flag: &str) -> anyhow::Result<(bool, String)> {
-        let text = self.api.try_servers(|host| Remote(host).run(&["cluster_jobs", flag])).context("submit the declared jobs")?;
+        let commit = crate::commands::origin::commit(&self.project.flake.join("flake.nix"));
+        let text = self.api.try_servers(|host| Remote(host).run(&["cluster_jobs", flag, &commit])).context("submit the declared jobs")?;
         let (output, code) = text.trim_end().rsplit_once('\n').unwrap_or(("", text.trim_end()));
         Ok((code == "0", output.to_owned()))
     }

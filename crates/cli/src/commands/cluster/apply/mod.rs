@@ -172,6 +172,7 @@ impl Apply<'_> {
         let mut written = if is_new { self.store.create_shared()? } else { Vec::new() };
         let is_on_a_host = |path: &str| probes.values().any(|probe| probe.digests.contains_key(path));
         written.extend(self.store.create_for_backup(self.project, is_on_a_host)?);
+        written.extend(self.store.create_for_variables(self.project, is_on_a_host)?);
         written.extend(self.store.create_for_federation(self.project, &self.args.project, is_on_a_host)?);
         written.extend(self.store.update_encrypted(self.project)?);
         written.iter().for_each(|path| self.report.preparing("secrets", &format!("wrote {}", path.display())));

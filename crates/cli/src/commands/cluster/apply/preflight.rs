@@ -4,6 +4,7 @@ use super::{report::Reporter, tools};
 use crate::{
     args::ApplyArgs,
     commands::cluster::{
+        placement::{self, Machine, Machines},
         project::{Project, stopped_at},
         recipient::recipient,
         remote::{KeyMatch, Remote, on_each},
@@ -38,7 +39,33 @@ impl<'a> Survey<'a> {
         }
         errors.extend(survey.check_builders(&args.build_host)?);
         ensure!(errors.is_empty(), "the machines do not match the inventory, and no host was changed:\n- {}", errors.join("\n- "));
+        for project in projects {
+            survey.check_placements(project).context("no host was changed").map_err(|error| stopped_at(project, projects, error))?;
+        }
         Ok(survey)
+    }
+
+    /// The check of `nix flake check`, which an operator may not have run.
+    fn check_placements(&self, project: &Project) -> anyhow::Result<()> {
+        let read = |name: &str, json: &str| -> anyhow::Result<Option<Machine>> {
+            serde_json::from_str(json).with_context(|| format!("{name}: read services.floe.placement"))
+        };
+        let mut machines = Machines::new();
+        for name in project.declared.hosts.keys() {
+            if let Some(json) = self.0.get(name.as_str()).and_then(|host| host.needs.placement.as_ref()) {
+                machines.extend(read(name, json)?.map(|machine| (name.clone(), machine)));
+            }
+        }
+        let all = machines.values().next().map(|machine| machine.check.machines.clone()).unwrap_or_default();
+        for name in all.into_iter().filter(|name| !self.0.contains_key(name.as_str())) {
+            // A host may be skipped because its configuration is broken.
+            let Some(json) = tools::placement(&project.flake, &name)? else {
+                output::warning(&format!("the jobs were not compared with the hosts, because {name} cannot be evaluated"));
+                return Ok(());
+            };
+            machines.extend(read(&name, &json)?.map(|machine| (name, machine)));
+        }
+        placement::check(&machines)
     }
 
     fn inspect(&mut self, project: &'a Project, args: &ApplyArgs, report: &Reporter) -> anyhow::Result<Vec<String>> {

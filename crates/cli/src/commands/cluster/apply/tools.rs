@@ -55,6 +55,12 @@ pub(super) fn requirements(flake: &Path, host: &Host) -> anyhow::Result<Requirem
     serde_json::from_str(&json.with_context(|| build_failed(host))?).with_context(|| format!("{}: read the output of nix eval", host.name))
 }
 
+/// Evaluates [`Requirements::placement`] for a configuration that is not deployed, such as that of a pool.
+pub(super) fn placement(flake: &Path, name: &str) -> anyhow::Result<Option<String>> {
+    let option = format!(".#nixosConfigurations.{name}.config.services.floe.placement");
+    output(nix().args(["eval", "--json", &option]).current_dir(flake))
+}
+
 /// Builds a host's system in the store of `builder`, and returns its path; `None` if that fails.
 pub(super) fn build_on(flake: &Path, host: &Host, builder: &Host) -> anyhow::Result<Option<String>> {
     let mut nix = nix();

@@ -5,6 +5,7 @@
 pub(super) mod diff;
 mod record;
 
+use super::objects::{self, Difference, Objects, ObjectsFile};
 use crate::{
     args::{ClusterJobsArgs, JobReconcileArgs},
     commands::reconcile::{self, JobDifference, Outcome, Scope, TRIAL_MARKER},
@@ -17,7 +18,7 @@ use floe_api::{
     packages::{MissingPackage, MissingPackagesRequest},
     route::endpoint,
 };
-use floe_control::declarations::{Record, SUBMIT_COMMAND, Standing, UnappliedJob};
+use floe_control::declarations::{Record, SUBMIT_COMMAND, Selection, Standing, UnappliedJob};
 use floe_model::{Job, JobKey, Nanos, Timestamp, declared::owner_of, release::ReleaseStatus};
 use record::Store;
 use std::{
@@ -44,10 +45,11 @@ pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow
         systems = systems.map(|systems| systems.after_switch_to(system));
     }
     let deploy_time = systems.and_then(|systems| systems.deploy_time());
-    let declaration =
-        Declaration { client: &client, jobs, store: Store::new(&client, jobs)?, revision: record::revision(&jobs.folder)?, deploy_time };
+    let (store, revision) = (Store::new(&client, jobs)?, record::revision(&jobs.folder, args.objects.as_ref())?);
+    let objects = args.objects.as_deref().map(objects::read_file).transpose()?.unwrap_or_default();
+    let declaration = Declaration { client: &client, jobs, objects, store, revision, deploy_time };
     if jobs.dry_run {
-        return reconcile::reconcile(client.clone(), jobs).await;
+        return declaration.dry_run().await;
     }
     if args.force {
         return declaration.force().await;
@@ -72,10 +74,11 @@ fn now() -> Timestamp {
     Timestamp(floe_os::unix_nanos())
 }
 
-/// The jobs of this server's system.
+/// The jobs and objects of this server's system.
 struct Declaration<'a> {
     client: &'a ApiClient,
     jobs: &'a JobReconcileArgs,
+    objects: ObjectsFile,
     store: Store<'a>,
     revision: String,
     deploy_time: Option<Timestamp>,
@@ -86,24 +89,75 @@ impl Declaration<'_> {
         record.standing(&self.revision, self.deploy_time, now())
     }
 
+    fn objects(&self) -> anyhow::Result<Objects> {
+        Objects::new(self.client, self.jobs, &self.objects)?.with_secrets(&self.objects, self.deploy_time)
+    }
+
+    async fn dry_run(&self) -> anyhow::Result<ExitCode> {
+        let code = reconcile::reconcile(self.client.clone(), self.jobs).await?;
+        let differences = self.objects()?.compare().await?;
+        differences.iter().for_each(Difference::print);
+        Ok(if differences.iter().any(|difference| difference.outcome.is_error()) {
+            ExitCode::from(crate::commands::plan::EXIT_ERROR)
+        } else if code == ExitCode::SUCCESS && differences.iter().any(|difference| difference.outcome != Outcome::Kept) {
+            ExitCode::FAILURE
+        } else {
+            code
+        })
+    }
+
+    /// Writes the objects, which the jobs may need. If that fails, the jobs are noted as withheld.
+    async fn write_objects(&self, seen: &Record, is_forced: bool) -> anyhow::Result<Objects> {
+        let write = async {
+            let objects = self.objects()?;
+            if !objects.is_empty() {
+                // With a variable the cluster would no longer be empty, and could not be recovered.
+                reconcile::wait_for_recovery(self.client, self.jobs.wait).await?;
+                self.retry(async || objects.write(is_forced).await).await?;
+            }
+            anyhow::Ok(objects)
+        };
+        let written = write.await;
+        if let Err(error) = &written
+            && let Err(unnoted) = self.withhold_all(seen, &format!("The declared secrets and objects were not written: {error:#}")).await
+        {
+            output::warning(&format!("the jobs were not compared with the cluster: {unnoted:#}"));
+        }
+        written.context("no job was submitted")
+    }
+
+    /// Prunes the objects once the jobs are as declared: until then, an old job may need them.
+    async fn prune_objects(&self, objects: &Objects, code: ExitCode) -> anyhow::Result<ExitCode> {
+        if self.jobs.prune && code == ExitCode::SUCCESS {
+            self.retry(async || objects.prune().await).await?;
+        }
+        Ok(code)
+    }
+
     async fn explain(&self) -> anyhow::Result<()> {
         match self.standing(&self.store.read().await?) {
             Standing::Current => {}
-            Standing::Newer => output::line(
-                "floe: the changed jobs are submitted once their nodes have the packages; this switch does not wait, so check floe problems",
-            ),
+            Standing::Newer => {
+                output::line(
+                    "floe: the changed jobs are submitted once their nodes have the packages; this switch does not wait, so check floe problems",
+                );
+                if let Some(job) = self.awaiting_packages(None).await?.0.first() {
+                    output::line(format!("floe: {}", job.reason));
+                }
+            }
             Standing::Older => output::line(format!("floe: {KEEPS_NEWER}; to submit these, run on this host: {SUBMIT_COMMAND}")),
         }
         Ok(())
     }
 
     async fn force(&self) -> anyhow::Result<ExitCode> {
-        self.retry(async || self.store.read().await).await?;
+        let record = self.retry(async || self.store.read().await).await?;
         // The operator who could run the recovery is waiting for `floe cluster apply`. Any other reason is waited for.
         if let Some(status) = reconcile::recovery_status(self.client).await.ok().filter(|status| status.is_foreign) {
             return Err(reconcile::held_back(&status));
         }
-        self.submit(&Scope::default(), now()).await
+        let objects = self.write_objects(&record, true).await?;
+        self.prune_objects(&objects, self.submit(&Scope::default(), now()).await?).await
     }
 
     async fn leave_to_apply(&self) -> anyhow::Result<()> {
@@ -115,28 +169,45 @@ impl Declaration<'_> {
     }
 
     async fn converge(&self) -> anyhow::Result<ExitCode> {
+        let record = self.retry(async || self.store.read().await).await?;
+        if self.standing(&record) == Standing::Older {
+            return self.keep_newer(&record).await;
+        }
+        let objects = self.write_objects(&record, false).await?;
+        match self.converge_jobs().await? {
+            Some(code) => self.prune_objects(&objects, code).await,
+            None => self.keep_newer(&self.retry(async || self.store.read().await).await?).await,
+        }
+    }
+
+    async fn keep_newer(&self, record: &Record) -> anyhow::Result<ExitCode> {
+        output::line(format!("{KEEPS_NEWER}; to submit these: {SUBMIT_COMMAND}"));
+        self.withhold_all(record, "A server runs a generation from before the last deployment, which leaves jobs alone.").await?;
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Returns `None` if a later deployment came first.
+    async fn converge_jobs(&self) -> anyhow::Result<Option<ExitCode>> {
         let mut pause = RETRY_INTERVAL;
         let mut reported = Vec::new();
         let mut last_blocked = Instant::now();
         loop {
             let record = self.retry(async || self.store.read().await).await?;
-            let only = match self.standing(&record) {
-                Standing::Older => {
-                    output::line(format!("{KEEPS_NEWER}; to submit these: {SUBMIT_COMMAND}"));
-                    self.withhold_all(&record, "A server runs a generation from before the last deployment, which leaves jobs alone.")
-                        .await?;
-                    return Ok(ExitCode::SUCCESS);
-                }
-                Standing::Current => Some(self.retry(async || self.unfinished(&record).await).await?),
-                Standing::Newer if record.job_digests.is_empty() => None,
-                Standing::Newer => Some(self.retry(async || self.redeclared(&record).await).await?),
+            let only = match record.selection(self.standing(&record)) {
+                Selection::None => return Ok(None),
+                Selection::Unfinished => Some(self.retry(async || self.unfinished(&record).await).await?),
+                Selection::Redeclared => Some(self.retry(async || self.redeclared(&record).await).await?),
+                Selection::All => None,
             };
             let is_current = record.is_current(&self.revision);
             if is_current && only.as_ref().is_some_and(BTreeSet::is_empty) {
                 output::line("the cluster has these jobs already");
-                return self.withhold(&record, Vec::new()).await.map(|()| ExitCode::SUCCESS);
+                return self.withhold(&record, Vec::new()).await.map(|()| Some(ExitCode::SUCCESS));
             }
-            let (waiting, missing) = self.retry(async || self.awaiting_packages(only.as_ref()).await).await?;
+            let (waiting, missing) = match self.jobs.wait {
+                Nanos::ZERO => Default::default(),
+                _ => self.retry(async || self.awaiting_packages(only.as_ref()).await).await?,
+            };
             let is_blocked = missing.iter().any(|package| !package.is_spare);
             if is_blocked {
                 last_blocked = Instant::now();
@@ -144,7 +215,7 @@ impl Declaration<'_> {
             // The operator may never switch a host that the jobs can do without.
             if waiting.is_empty() || (!is_blocked && last_blocked.elapsed() >= self.jobs.wait.to_std()) {
                 let time = if is_current { record.deploy_time } else { self.deploy_time.unwrap_or_else(now) };
-                return self.submit(&Scope { only, holds_upgrade: true, is_quiet: false }, time).await;
+                return self.submit(&Scope { only, holds_upgrade: true, is_quiet: false }, time).await.map(Some);
             }
             if waiting != reported {
                 waiting.iter().for_each(|job| output::line(format!("waiting    {}: {}", job.id, job.reason)));
@@ -209,11 +280,8 @@ impl Declaration<'_> {
         Ok(keys)
     }
 
-    /// The changed jobs, if a node lacks the packages of one, and those packages. Without `-wait`, none.
+    /// The changed jobs, if a node lacks the packages of one, and those packages.
     async fn awaiting_packages(&self, only: Option<&BTreeSet<JobKey>>) -> anyhow::Result<(Vec<UnappliedJob>, Vec<MissingPackage>)> {
-        if self.jobs.wait == Nanos::ZERO {
-            return Ok((Vec::new(), Vec::new()));
-        }
         let mut changed = reconcile::compare(self.client, self.jobs).await?.differences;
         changed.retain(|job| only.is_none_or(|only| only.contains(&job.key)));
         let mut missing = Vec::new();
@@ -299,7 +367,9 @@ impl Declaration<'_> {
         let started = Instant::now();
         loop {
             match attempt().await {
-                Err(_) if started.elapsed() < self.jobs.wait.to_std() => tokio::time::sleep(RETRY_INTERVAL).await,
+                Err(error) if !error.is::<objects::Refusal>() && started.elapsed() < self.jobs.wait.to_std() => {
+                    tokio::time::sleep(RETRY_INTERVAL).await
+                }
                 result => return result,
             }
         }

@@ -8,12 +8,12 @@ use floe_model::{Job, Timestamp, declared::Owner};
 use floe_pki::Fingerprint;
 use std::path::{Path, PathBuf};
 
-/// A digest of the job files in a directory.
-pub(super) fn revision(directory: &Path) -> anyhow::Result<String> {
+/// A digest of the job files in a directory, and of the file of objects.
+pub(super) fn revision(directory: &Path, objects: Option<&PathBuf>) -> anyhow::Result<String> {
     let digest = |file: &PathBuf| {
         std::fs::read(file).map(|bytes| Fingerprint::of(&bytes).to_string()).with_context(|| format!("read {}", file.display()))
     };
-    let digests = reconcile::job_files(directory)?.iter().map(digest).collect::<anyhow::Result<String>>()?;
+    let digests = reconcile::job_files(directory)?.iter().chain(objects).map(digest).collect::<anyhow::Result<String>>()?;
     Ok(Fingerprint::of(digests.as_bytes()).to_string().chars().take(16).collect())
 }
 

@@ -326,10 +326,10 @@ lock() {
   while timeout 60 sh -c 'read -r _' <&3; do :; done
 }
 
-# cluster_jobs FLAG: the last line has the exit status.
+# cluster_jobs FLAG COMMIT: the last line has the exit status.
 cluster_jobs() {
   code=0
-  sh /etc/floe/cluster-jobs "$1" 2>&1 || code=$?
+  FLOE_DECLARED_COMMIT=$2 sh /etc/floe/cluster-jobs "$1" 2>&1 || code=$?
   echo "$code"
 }
 

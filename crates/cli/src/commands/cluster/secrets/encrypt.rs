@@ -26,6 +26,7 @@ pub(super) fn encrypted_files<'a>(project: &'a Project, host: &'a Host) -> Vec<(
     let prefix = |kind: SecretKind<'_>| match kind {
         SecretKind::Notification(_) => "notify-",
         SecretKind::Extra(_) => "extra-",
+        SecretKind::Variable { .. } => "variable-",
         _ => "",
     };
     kinds.map(|kind| (kind, directory(project, host).join(format!("{}{}.{extension}", prefix(kind), kind.name())))).collect()
@@ -52,6 +53,16 @@ pub(super) fn is_outdated(project: &Project, host: &Host) -> bool {
     !files.is_empty() && (files.iter().any(|(_, path)| !path.exists()) || fs::read_to_string(path).ok() != Some(text))
 }
 
+fn values_stamp(project: &Project, host: &Host) -> PathBuf {
+    directory(project, host).join("encrypted-values")
+}
+
+/// Whether the file of a declared variable has changed since it was encrypted for the host.
+pub(super) fn has_old_values(store: &SecretStore, project: &Project, host: &Host) -> anyhow::Result<bool> {
+    let digest = store.digest_of_variables(project, host)?.filter(|_| exists(project, host));
+    Ok(digest.is_some() && fs::read_to_string(values_stamp(project, host)).ok() != digest)
+}
+
 /// Encrypts all secrets of a host; returns the files.
 pub(super) fn write(store: &SecretStore, project: &Project, host: &Host) -> anyhow::Result<Vec<PathBuf>> {
     let encrypted = encrypted_files(project, host);
@@ -64,14 +75,17 @@ pub(super) fn write(store: &SecretStore, project: &Project, host: &Host) -> anyh
     };
     let (stamp, text) = stamp(project, host);
     fs::create_dir_all(directory(project, host)).with_context(|| format!("create {}", directory(project, host).display()))?;
+    encrypted.iter().try_for_each(|(kind, _)| store.require(*kind, &host.name).map(drop))?;
     files::write_atomic(&stamp, b"", true)?;
     for (kind, path) in &encrypted {
-        store.require(*kind, &host.name)?;
         let output = Command::new(program).args(flags).arg(recipient).arg(store.path(*kind, &host.name)).stdin(Stdio::null()).output();
         let output = output.with_context(|| format!("run {program} to encrypt the secrets (nix shell nixpkgs#{program})"))?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{}: {program} failed; check hosts.{}.recipient: {}", host.name, host.name, stderr.trim());
         files::write_atomic(path, &output.stdout, true)?;
+    }
+    if let Some(digest) = store.digest_of_variables(project, host)? {
+        files::write_atomic(&values_stamp(project, host), digest.as_bytes(), true)?;
     }
     files::write_atomic(&stamp, text.as_bytes(), true)?;
     Ok(encrypted.into_iter().map(|(_, path)| path).collect())

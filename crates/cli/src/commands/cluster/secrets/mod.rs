@@ -6,6 +6,7 @@
 //!                         hcloud-token        servers; created by the operator
 //!                         NAME                servers, if cluster.notifications names it; created by the operator
 //!                         NAME                the hosts whose extraSecrets name it; created by the operator
+//!                         NAME                servers, if cluster.variables names it; see the `variables` module
 //!                         tailscale-auth-key  the hosts, with cluster.tailnet; created by the operator
 //!                         backup-*            the hosts, with cluster.backup; see the `backup` module
 //!                         federation.A.B      servers of the regions A and B; see the `federation` module
@@ -17,6 +18,7 @@ mod backup;
 mod encrypt;
 mod federation;
 mod upload;
+mod variables;
 
 pub(super) use upload::{Upload, copy, probe_paths, stage};
 
@@ -30,6 +32,7 @@ use crate::{
 };
 use anyhow::{Context, bail};
 use floe_inventory::{DeclaredCluster, Host, SecretDelivery};
+use floe_model::variable::MAX_ITEMS_BYTES;
 use floe_pki::{BootstrapSecret, HostSecret, Role};
 use std::{
     collections::BTreeSet,
@@ -60,6 +63,11 @@ pub(crate) enum SecretKind<'a> {
     Federation(&'a str),
     /// A file of the operator's that the agent does not read, by name.
     Extra(&'a str),
+    /// The value of a declared variable's key, or the secret of a declared object.
+    Variable {
+        name: &'a str,
+        is_generated: bool,
+    },
 }
 
 impl<'a> SecretKind<'a> {
@@ -71,17 +79,18 @@ impl<'a> SecretKind<'a> {
             SecretKind::Wireguard => "wireguard-key",
             SecretKind::Hcloud => "hcloud-token",
             SecretKind::Notification(name) | SecretKind::Backup(name) | SecretKind::Federation(name) | SecretKind::Extra(name) => name,
+            SecretKind::Variable { name, .. } => name,
         }
     }
 
     /// Whether the agent can keep running when a secret of this kind is new or changed.
     pub(crate) fn needs_no_restart(self) -> bool {
-        matches!(self, SecretKind::Notification(_) | SecretKind::Backup(_) | SecretKind::Federation(_) | SecretKind::Extra(_))
+        matches!(self, Self::Notification(_) | Self::Backup(_) | Self::Federation(_) | Self::Extra(_) | Self::Variable { .. })
     }
 
     /// Whether floe creates it. The operator supplies the others.
     fn is_generated(self) -> bool {
-        matches!(self, Self::Host | Self::Bootstrap | Self::Keyring | Self::Federation(_))
+        matches!(self, Self::Host | Self::Bootstrap | Self::Keyring | Self::Federation(_) | Self::Variable { is_generated: true, .. })
             || [backup::PASSWORD, backup::SSH_KEY].contains(&self)
     }
 }
@@ -109,7 +118,13 @@ pub(super) fn host_secrets<'a>(declared: &'a DeclaredCluster, host: &'a Host) ->
         .chain(backup)
         .chain(federation)
         .chain(extra)
+        .chain(variable_secrets(declared).filter(|_| is_server))
         .collect()
+}
+
+fn variable_secrets(declared: &DeclaredCluster) -> impl Iterator<Item = (SecretKind<'_>, &str)> {
+    let all = declared.cluster.variable_secrets.iter();
+    all.map(|(name, secret)| (SecretKind::Variable { name, is_generated: secret.generate }, secret.path.as_str()))
 }
 
 /// The secrets directory on the operator's machine.
@@ -157,7 +172,8 @@ impl SecretStore {
         let kinds = [SecretKind::Keyring, backup::PASSWORD, backup::SSH_KEY]
             .into_iter()
             .chain(federation)
-            .chain(extra.into_iter().map(SecretKind::Extra));
+            .chain(extra.into_iter().map(SecretKind::Extra))
+            .chain(variable_secrets(&project.declared).map(|(kind, _)| kind));
         let keys = kinds.map(|kind| store.read(kind, "")).collect::<anyhow::Result<Vec<_>>>()?;
         let texts = keys.iter().flatten().filter_map(|key| std::str::from_utf8(key).ok()).map(str::trim);
         project.ensure_no_secrets(&texts.filter(|text| text.len() >= MIN_SEARCHED_BYTES).collect::<Vec<_>>())?;
@@ -173,13 +189,15 @@ impl SecretStore {
             | SecretKind::Notification(_)
             | SecretKind::Backup(_)
             | SecretKind::Federation(_)
-            | SecretKind::Extra(_) => self.dir.join(kind.name()),
+            | SecretKind::Extra(_)
+            | SecretKind::Variable { .. } => self.dir.join(kind.name()),
         }
     }
 
     fn read(&self, kind: SecretKind<'_>, host: &str) -> anyhow::Result<Option<Zeroizing<Vec<u8>>>> {
         let path = self.path(kind, host);
-        let read = || files::read_bounded(&path, MAX_SECRET_BYTES).map(Zeroizing::new).with_context(|| format!("read {}", path.display()));
+        let limit = if matches!(kind, SecretKind::Variable { .. }) { MAX_ITEMS_BYTES } else { MAX_SECRET_BYTES };
+        let read = || files::read_bounded(&path, limit).map(Zeroizing::new).with_context(|| format!("read {}", path.display()));
         (!self.is_ignored && path.exists()).then(read).transpose()
     }
 
@@ -198,12 +216,15 @@ impl SecretStore {
             }
             TAILSCALE_AUTH_KEY => "put a reusable Tailscale auth key there",
             SecretKind::Extra(_) => "put the secret there, or remove it from extraSecrets",
+            SecretKind::Variable { is_generated: false, .. } => "put the value there, or set generate = true in the inventory",
+            SecretKind::Variable { .. } => "restore it from your backup or from a server; floe cluster secrets creates a new one",
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
         // A REST server may need no credentials.
         let may_be_empty = matches!(kind, SecretKind::Backup(_)) && !kind.is_generated();
         let problem = match self.read(kind, host)? {
             Some(bytes) if !may_be_empty && bytes.trim_ascii().is_empty() => "is empty",
+            Some(bytes) if matches!(kind, SecretKind::Variable { .. }) && std::str::from_utf8(&bytes).is_err() => "is not UTF-8 text",
             Some(bytes) => return Ok(bytes),
             None => "does not exist",
         };
@@ -243,12 +264,14 @@ impl SecretStore {
         self.write(SecretKind::Host, &host.name, &HostSecret::issue(&bootstrap, &host.name, role).text()).map(|()| true)
     }
 
-    /// Writes the encrypted secrets that are missing or outdated in the flake. If all are current, the store is not read.
+    /// Writes the encrypted secrets that are missing or outdated in the flake. If all are current, the store need not exist.
     pub(super) fn update_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
         let mut written = Vec::new();
-        for host in project.declared.hosts.values().filter(|host| encrypt::is_outdated(project, host)) {
-            self.issue_host_secret(host, false)?;
-            written.extend(encrypt::write(self, project, host)?);
+        for host in project.declared.hosts.values() {
+            if encrypt::is_outdated(project, host) || encrypt::has_old_values(self, project, host)? {
+                self.issue_host_secret(host, false)?;
+                written.extend(encrypt::write(self, project, host)?);
+            }
         }
         Ok(written)
     }
@@ -288,6 +311,7 @@ fn create_all(project: &Project, args: &SecretsArgs) -> anyhow::Result<()> {
         declared.cluster.secrets.context("the inventory has no host secrets: set cluster.secrets to files, agenix or sops-nix")?;
     let mut written = if has_encrypted(project) { Vec::new() } else { store.create_shared()? };
     written.extend(store.create_for_backup(project, |_| false)?);
+    written.extend(store.create_for_variables(project, |_| false)?);
     written.extend(store.create_for_federation(project, &args.project, |_| false)?);
     for host in declared.hosts.values() {
         if store.issue_host_secret(host, args.renew.contains(&host.name))? {
@@ -303,6 +327,7 @@ fn create_all(project: &Project, args: &SecretsArgs) -> anyhow::Result<()> {
     if delivery == SecretDelivery::Files {
         let mut extra = declared.hosts.values().flat_map(|host| host.extra_secrets.keys().map(move |name| (host, name)));
         extra.try_for_each(|(host, name)| store.require(SecretKind::Extra(name), &host.name).map(drop))?;
+        variable_secrets(declared).try_for_each(|(kind, _)| store.require(kind, "each server").map(drop))?;
     }
     if written.is_empty() {
         output::line(format!("All secrets exist in {}", store.dir.display()));

@@ -32,6 +32,7 @@ fn forbidden_paths<'a>(declared: &'a DeclaredCluster, host: &Host) -> impl Itera
         .into_iter()
         .flatten()
         .chain(cluster.notification_secrets.values())
+        .chain(cluster.variable_secrets.values().map(|secret| &secret.path))
         .map(String::as_str)
         .chain(backup.chain(cluster.federation_secrets()).map(|(_, path)| path))
         .filter(move |_| !is_server)
@@ -81,10 +82,13 @@ impl SecretStore {
                     | SecretKind::Notification(_)
                     | SecretKind::Backup(_)
                     | SecretKind::Federation(_)
-                    | SecretKind::Extra(_),
+                    | SecretKind::Extra(_)
+                    | SecretKind::Variable { is_generated: false, .. },
                     Some(local),
                     Some(remote),
                 ) => local != *remote,
+                // Another operator's directory may have another random value, and the servers' is the one in use.
+                (SecretKind::Variable { .. }, _, Some(_)) => false,
                 // A joined server still needs the bootstrap secret only if the cluster uses host secrets.
                 (SecretKind::Bootstrap, _, None) => declared.cluster.secrets.is_some() || !probe.facts.has_joined,
                 (_, _, remote) => remote.is_none(),

@@ -1,0 +1,174 @@
+//! The node that a declared host will register, as far as its configuration tells. What only the machine knows is assumed to be there.
+
+use floe_model::{
+    Node, NodeStatus, StringMap,
+    child_job::CHILD_JOBS_ATTRIBUTE,
+    container::{compose::COMPOSE_ATTRIBUTE, moved_ports, requirements},
+    container_network::{BRIDGE_IPV6, TASK_BRIDGE},
+    host_network::address_attribute,
+    ids::DEFAULT_NODE_POOL,
+    network::NetworkResource,
+    node::{
+        CHANGE_SCRIPT_ATTRIBUTE, HOST_NAMESPACES, HostNetworkInfo, HostVolumeInfo, NodeDevice, NodeDeviceResource, SCRIPT_ON_FIRST_RENDER,
+        host_paths_attribute, privileged_attribute,
+    },
+    service::{ingress::INGRESS_PORT, requirements::SERVICE_HEALTH},
+};
+use floe_scheduler::BRIDGE_ATTRIBUTE;
+use serde_json::Value;
+
+/// Megabytes or megahertz that no job exhausts.
+const AMPLE: i64 = 1 << 30;
+/// Cores or devices that no job exhausts.
+const MANY: u16 = 256;
+const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
+/// Drivers that need at most a program on the host.
+const OTHER_DRIVERS: [&str; 5] = ["exec", "nix", "java", "qemu", "wasm"];
+/// The attributes whose values a declaration fixes, besides those of drivers.
+const KNOWN_ATTRIBUTES: [&str; 3] = ["cpu.arch", "kernel.name", "kernel.arch"];
+
+/// What a flake says about one machine.
+#[derive(Clone, Debug, Default)]
+pub struct Host {
+    /// Its name in the inventory.
+    pub name: String,
+    /// Its Nix system, such as `x86_64-linux`.
+    pub system: String,
+    /// The agent's configuration.
+    pub configuration: Value,
+    /// The names of its CNI networks.
+    pub cni_networks: Vec<String>,
+    /// Its kinds of devices, such as `nvidia/gpu`.
+    pub devices: Vec<String>,
+    /// Volumes that were made by hand.
+    pub volumes: Vec<String>,
+    /// Metadata that was set by hand.
+    pub meta: StringMap,
+}
+
+/// Whether the declaration decides a constraint on this target. The kernel's version, for one, is known only once the host runs.
+pub(super) fn is_known(target: &str) -> bool {
+    match target.strip_prefix("${attr.").and_then(|rest| rest.strip_suffix('}')) {
+        Some(name) => KNOWN_ATTRIBUTES.contains(&name) || name.strip_prefix("driver.").is_some_and(|driver| !driver.contains('.')),
+        None => target != "${node.unique.id}",
+    }
+}
+
+impl Host {
+    /// A setting of the `client` block, by its path.
+    fn setting(&self, path: &str) -> Option<&Value> {
+        self.configuration.pointer(&format!("/client/{path}")).filter(|value| !value.is_null())
+    }
+
+    fn text(&self, path: &str) -> String {
+        self.setting(path).and_then(Value::as_str).unwrap_or_default().to_owned()
+    }
+
+    fn blocks(&self, path: &str) -> impl Iterator<Item = (&String, &Value)> {
+        self.setting(path).and_then(Value::as_object).into_iter().flatten()
+    }
+
+    fn list(&self, path: &str) -> Option<Vec<&str>> {
+        Some(self.setting(path)?.as_array()?.iter().filter_map(Value::as_str).collect())
+    }
+
+    /// Nomad's names for permissions are not read here, so a host that uses any may have all.
+    fn has_nomad_settings(&self) -> bool {
+        self.configuration.get("plugin").is_some() || self.setting("options").is_some()
+    }
+
+    fn allows(&self, path: &str) -> bool {
+        self.has_nomad_settings() || self.setting(path) == Some(&Value::Bool(true))
+    }
+
+    /// The node, with the ID and address of this number; `None` if the host runs no tasks.
+    pub(super) fn node(&self, number: u32) -> Option<Node> {
+        self.setting("enabled")?.as_bool().filter(|is_client| *is_client)?;
+        let top = |key: &str| self.configuration.get(key).and_then(Value::as_str);
+        let meta = self.blocks("meta").map(|(key, value)| (key.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+        let mut node = Node {
+            id: format!("00000000-0000-4000-8000-{number:012}").as_str().into(),
+            name: top("name").unwrap_or(&self.name).to_owned(),
+            datacenter: top("datacenter").unwrap_or("dc1").to_owned(),
+            node_class: self.text("node_class"),
+            node_pool: Some(self.text("node_pool")).filter(|pool| !pool.is_empty()).unwrap_or_else(|| DEFAULT_NODE_POOL.to_owned()),
+            meta: meta.chain(self.meta.clone()).collect(),
+            status: NodeStatus::Ready,
+            attributes: self.attributes(),
+            ..Node::default()
+        };
+        for (name, volume) in self.blocks("host_volume") {
+            let read_only = volume.get("read_only") == Some(&Value::Bool(true));
+            node.host_volumes.insert(name.clone(), HostVolumeInfo { read_only, ..HostVolumeInfo::default() });
+        }
+        node.host_volumes.extend(self.volumes.iter().map(|name| (name.clone(), HostVolumeInfo::default())));
+        self.add_networks(&mut node, number);
+        self.add_resources(&mut node);
+        Some(node)
+    }
+
+    fn attributes(&self) -> StringMap {
+        let architecture = self.system.split('-').next().unwrap_or_default();
+        let go_name = [("x86_64", "amd64"), ("aarch64", "arm64")].into_iter().find(|(nix, _)| *nix == architecture).map(|(_, go)| go);
+        let mut all = StringMap::new();
+        let mut set = |name: &str, value: &str| drop(all.insert(name.to_owned(), value.to_owned()));
+        set("kernel.name", "linux");
+        set("kernel.arch", architecture);
+        set("cpu.arch", go_name.unwrap_or(architecture));
+        set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER);
+        let features =
+            [BRIDGE_ATTRIBUTE, CHILD_JOBS_ATTRIBUTE, COMPOSE_ATTRIBUTE, SERVICE_HEALTH, TASK_BRIDGE, moved_ports::NODE_ATTRIBUTE];
+        features.into_iter().chain([requirements::EXTENDED_CONFIG, requirements::JOURNALD]).for_each(|name| set(name, "true"));
+        let external = self.blocks("driver").map(|(name, _)| name.as_str());
+        for driver in IMAGE_DRIVERS.into_iter().chain(OTHER_DRIVERS).chain(external).chain(self.allows("raw_exec").then_some("raw_exec")) {
+            set(&format!("driver.{driver}"), "1");
+        }
+        for driver in IMAGE_DRIVERS {
+            set(&privileged_attribute(driver), &self.allows("images/privileged").to_string());
+            set(&host_paths_attribute(driver), &self.allows("images/host_paths").to_string());
+        }
+        let has_runtime = self.has_nomad_settings() || self.list("images/allow_runtimes").is_some_and(|all| all.contains(&"nvidia"));
+        set(requirements::NVIDIA_RUNTIME, &has_runtime.to_string());
+        set(HOST_NAMESPACES, &self.allows("host_namespaces").to_string());
+        set(requirements::UNCONFINED, &self.allows("images/allow_unconfined").to_string());
+        set(requirements::NETWORK_VOLUMES, &self.allows("images/allow_network_volumes").to_string());
+        for (driver, path) in [("docker", "images/allow_caps"), ("exec", "allow_caps")] {
+            let names = if self.has_nomad_settings() { Some(vec!["ALL"]) } else { self.list(path) };
+            names.inspect(|names| set(requirements::allow_caps(driver).0, &names.join(",").to_uppercase().replace("CAP_", "")));
+        }
+        self.setting("bridge_network_subnet_ipv6").inspect(|_| set(BRIDGE_IPV6, "true"));
+        self.setting("ingress").inspect(|_| set(INGRESS_PORT, "80"));
+        all
+    }
+
+    /// Each host network gets an address of its own, so that only ports which surely collide do.
+    fn add_networks(&self, node: &mut Node, number: u32) {
+        let address = |network: usize| format!("fd00:{number:x}::{network:x}");
+        node.node_resources.networks.push(NetworkResource { mode: "host".to_owned(), ip: address(0), ..NetworkResource::default() });
+        let cni = self.cni_networks.iter().map(|name| NetworkResource { mode: format!("cni/{name}"), ..NetworkResource::default() });
+        node.node_resources.networks.extend(cni);
+        for (index, (name, network)) in self.blocks("host_network").enumerate() {
+            let reserved_ports = network.get("reserved_ports").and_then(Value::as_str).unwrap_or_default().to_owned();
+            node.host_networks.insert(name.clone(), HostNetworkInfo { name: name.clone(), reserved_ports, ..HostNetworkInfo::default() });
+            node.attributes.insert(address_attribute(name), address(index + 1));
+        }
+        node.reserved_resources.networks.reserved_host_ports = self.text("reserved/reserved_ports");
+    }
+
+    fn add_resources(&self, node: &mut Node) {
+        let number = |path: &str| self.setting(path).and_then(Value::as_i64).filter(|number| *number > 0);
+        let (resources, reserved) = (&mut node.node_resources, &mut node.reserved_resources);
+        resources.cpu.cpu_shares = number("cpu_total_compute").unwrap_or(AMPLE);
+        (resources.cpu.total_cpu_cores, resources.cpu.reservable_cpu_cores) = (MANY, (0..MANY).collect());
+        resources.memory.memory_mb = number("memory_total_mb").unwrap_or(AMPLE);
+        resources.disk.disk_mb = AMPLE;
+        reserved.cpu.cpu_shares = number("reserved/cpu").map_or(0, i64::unsigned_abs);
+        reserved.memory.memory_mb = number("reserved/memory").map_or(0, i64::unsigned_abs);
+        for name in &self.devices {
+            let (vendor, kind) = name.split_once('/').unwrap_or(("", name));
+            let instances = (0..MANY).map(|id| NodeDevice { id: id.to_string(), healthy: true, ..NodeDevice::default() }).collect();
+            let (vendor, device_type) = (vendor.to_owned(), kind.to_owned());
+            resources.devices.push(NodeDeviceResource { vendor, device_type, name: "any".to_owned(), instances, ..Default::default() });
+        }
+    }
+}

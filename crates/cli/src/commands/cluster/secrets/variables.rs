@@ -1,0 +1,43 @@
+//! The secret files of `cluster.variables`, and of the objects that have a secret.
+
+use super::{SecretKind, SecretStore, encrypt, host_secrets};
+use crate::commands::cluster::project::Project;
+use anyhow::Context;
+use floe_inventory::Host;
+use floe_pki::Fingerprint;
+use std::path::PathBuf;
+use zeroize::Zeroizing;
+
+impl SecretStore {
+    /// Creates the generated values that exist nowhere, as [`Self::create_for_backup`] does. Returns the paths of the new files.
+    pub(in crate::commands::cluster) fn create_for_variables(
+        &self,
+        project: &Project,
+        is_on_a_host: impl Fn(&str) -> bool,
+    ) -> anyhow::Result<Vec<PathBuf>> {
+        let mut created = Vec::new();
+        for (name, secret) in project.declared.cluster.variable_secrets.iter().filter(|(_, secret)| secret.generate) {
+            let kind = SecretKind::Variable { name, is_generated: true };
+            if self.dir.is_dir() && !self.path(kind, "").exists() && !is_on_a_host(&secret.path) && !encrypt::has(project, kind) {
+                // Hexadecimal, so that the value needs no escaping in a URL.
+                let random = floe_keyring::generate_key_file().context("generate random numbers")?;
+                self.write(kind, "", &Zeroizing::new(Fingerprint::of(random.as_bytes()).to_string()))?;
+                created.push(self.path(kind, ""));
+            }
+        }
+        Ok(created)
+    }
+
+    /// A digest of the host's declared values, by which an edited file is noticed and encrypted again. It covers the keyring key, so that
+    /// the flake does not help to guess a weak password. `None` without such values, or if this machine lacks a file.
+    pub(super) fn digest_of_variables(&self, project: &Project, host: &Host) -> anyhow::Result<Option<String>> {
+        let mut kinds: Vec<_> = host_secrets(&project.declared, host).into_iter().map(|(kind, _)| kind).collect();
+        kinds.retain(|kind| matches!(kind, SecretKind::Variable { .. }));
+        if kinds.is_empty() {
+            return Ok(None);
+        }
+        let digest = |kind| anyhow::Ok(self.read(kind, "")?.map(|bytes| Fingerprint::of(&bytes).to_string()));
+        let digests = [SecretKind::Keyring].into_iter().chain(kinds).map(digest).collect::<anyhow::Result<Option<String>>>()?;
+        Ok(digests.map(|digests| format!("{}\n", Fingerprint::of(digests.as_bytes()))))
+    }
+}
