@@ -31,7 +31,9 @@ let
   command =
     wait:
     "${lib.getExe cfg.package} cluster jobs -address http://127.0.0.1:${toString cfg.ports.http} -owner ${owner} -prune -wait ${wait} ${
-      lib.optionalString (objects != null) "-objects ${pkgs.writeText "floe-objects.json" objectsText} "
+      lib.optionalString (
+        objects != null
+      ) "-objects ${pkgs.writeTextDir "floe-objects.json" objectsText}/floe-objects.json "
     }${directory}";
 
   secretFiles =

@@ -189,12 +189,15 @@ let
         inherit config lib pkgs;
         keepsPackages = !config.services.floe.cluster.selectsPackages;
       };
-      inherit (config.services.floe.cluster) jobs;
+      inherit (config.services.floe.cluster) jobs objectsText;
     in
     folders {
       inherit jobs;
       jobTexts = files.texts jobs;
       jobsFolder = files.directory jobs;
+    }
+    // lib.optionalAttrs (objectsText != null) {
+      ${plain (pkgs.writeTextDir "floe-objects.json" objectsText)}."floe-objects.json" = objectsText;
     };
 
   system =
