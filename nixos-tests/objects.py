@@ -63,7 +63,7 @@ with subtest("a switch without the file is refused, and the unit names it"):
     three.succeed(f"mv {TOKEN_FILE} /root/token")
     t.assertIn(f"{TOKEN_FILE} is missing", three.fail(f"{PROFILE}/bin/switch-to-configuration switch 2>&1"))
     three.succeed("systemctl restart floe-cluster-jobs")
-    three.wait_until_succeeds(f"journalctl --no-pager --unit floe-cluster-jobs | grep '{TOKEN_FILE} is missing or empty'")
+    three.wait_until_succeeds(f"journalctl --no-pager --unit floe-cluster-jobs | grep '{TOKEN_FILE}: it is missing or empty'")
     three.succeed(f"mv /root/token {TOKEN_FILE} && systemctl restart floe-cluster-jobs")
 
 with subtest("apply carries a changed file, and undoes a manual change"):

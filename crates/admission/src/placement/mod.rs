@@ -9,7 +9,12 @@ mod tests;
 
 pub use host::Host;
 
-use crate::{Cluster, Operation, Request, VariableAccess, admit, dependencies, secrets};
+use crate::{
+    dependencies,
+    pipeline::admit,
+    request::{Cluster, Operation, Request, VariableAccess, key_of},
+    secrets,
+};
 use floe_model::{
     HostVolume, Job, JobKey, Namespace, Node, Timestamp, VariableKey,
     identity::Issuer,
@@ -71,7 +76,7 @@ pub fn check(declared: &Declaration, now: Timestamp) -> Result<Findings, String>
                 findings.insert(job.key(), lacks(declared, &job, &nodes, &empty.state));
                 jobs.push(placeable(job));
             }
-            Err(reason) => drop(findings.insert(crate::request::key_of(job), vec![reason])),
+            Err(reason) => drop(findings.insert(key_of(job), vec![reason])),
         }
     }
     jobs.sort_by_cached_key(|job| (!job.job_type.is_system(), choices(job, &nodes), std::cmp::Reverse(memory_mb(job))));
@@ -137,7 +142,7 @@ fn lacks(declared: &Declaration, job: &Job, nodes: &[&Node], state: &State) -> V
     for request in job.task_groups.iter().flat_map(|group| group.volumes.values()) {
         found.extend(only_elsewhere(declared, job, &request.source, nodes));
     }
-    let others = || declared.jobs.iter().filter(|other| !other.stop).map(crate::request::key_of).chain(declared.assumed_jobs.clone());
+    let others = || declared.jobs.iter().filter(|other| !other.stop).map(key_of).chain(declared.assumed_jobs.clone());
     let siblings: Vec<_> = others().filter(|other| other.namespace == job.namespace).collect();
     for dependency in dependencies::external(job) {
         let unknown =

@@ -1,3 +1,4 @@
+//! The mistakes that the check finds, and the correct declarations that it must not refuse.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::*;

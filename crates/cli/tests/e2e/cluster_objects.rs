@@ -121,7 +121,7 @@ fn bad_input_is_named_and_changes_nothing() {
         let half = "x".repeat(40_000);
         let table = [
             ("variables", key(json!({ "file": "/nonexistent" })), "variable a:KEY: the secret file /nonexistent"),
-            ("variables", key(flake.secret("empty", "\n")), "empty is missing or empty"),
+            ("variables", key(flake.secret("empty", "\n")), "empty: it is missing or empty"),
             ("variables", key(flake.secret("large", &half.repeat(2))), "large"),
             ("variables", json!({ "a": { "A": flake.secret("half", &half), "B": flake.secret("half", &half) } }), "variable a: "),
             ("variables", json!({ "a@nowhere": { "KEY": flake.secret("fine", "x") } }), "the namespace does not exist"),
@@ -148,8 +148,7 @@ fn a_changed_file_rolls_its_job_and_nothing_else_replaces_a_value() {
         world.file("jobs/site.json", json!({ "Job": job.json() }).to_string());
         world.floe(&["var", "set", "nomad/jobs/site", "OTHER=mine", "PASSWORD=typed", "TOKEN=typed"]).ok();
         let generated = json!({ "file": world.file("random", "random"), "generate": true });
-        let objects =
-            json!({ "variables": { "nomad/jobs/site": { "TOKEN": flake.secret("token", "first-value"), "PASSWORD": generated } } });
+        let objects = json!({ "variables": { "nomad/jobs/site": { "TOKEN": flake.secret("token", "\u{feff}first-value\r\n"), "PASSWORD": generated } } });
         let converge = |flags: &[&str], token: &str, version: u64| {
             let outcome = flake.run(&objects, flags);
             assert!(!format!("{outcome:?}").contains("-value"), "{outcome:?}");

@@ -4,6 +4,7 @@ use super::{Apply, POLL_INTERVAL, health::ServiceHealth, run::StepRunner};
 use crate::{
     commands::{
         cluster::remote::{ClusterView, Remote},
+        reconcile::Outcome,
         release::is_latest,
     },
     output,
@@ -84,7 +85,11 @@ impl StepRunner<'_> {
         let (old_releases, old_deployments) = self.retry(self.timeout(), || apply.api.rollouts())?;
         let (is_submitted, output) = apply.run_jobs("-force")?;
         ensure!(is_submitted, "the hosts are up to date, but the declared jobs were not all accepted:\n{output}");
-        apply.report.waiting(output.lines().last().unwrap_or_default());
+        // Among them are the objects that were pruned or kept.
+        let mut changes: Vec<_> = output.lines().filter(|line| !line.starts_with(Outcome::Unchanged.as_str())).collect();
+        let last = changes.pop().unwrap_or_default();
+        changes.iter().for_each(|line| apply.report.output(line));
+        apply.report.waiting(last);
 
         let mut errors = Vec::new();
         for release in self.retry(self.timeout(), || apply.rollouts())?.0.iter().rev() {

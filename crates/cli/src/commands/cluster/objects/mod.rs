@@ -34,13 +34,16 @@ use zeroize::Zeroizing;
 const LOCK_PATH: &str = "floe/declared-objects-lock";
 const MAX_FILE_BYTES: usize = 16 << 20;
 
+/// A value, and when it reached this server.
+type Secret = (Zeroizing<String>, Option<Timestamp>);
+
 /// The declared objects of one owner.
 pub(super) struct Objects {
     client: ApiClient,
     owner: Owner,
     entries: Entries,
-    /// The value of each secret, and when it reached this server. `None` on a workstation.
-    secrets: Option<BTreeMap<ObjectKey, (Zeroizing<String>, Option<Timestamp>)>>,
+    /// Empty on a workstation.
+    secrets: BTreeMap<ObjectKey, Secret>,
     job_directory: PathBuf,
 }
 
@@ -87,7 +90,7 @@ impl Objects {
     /// For comparisons without the secrets. A key then counts as declared if it has the value that was written last.
     pub(super) fn new(client: &ApiClient, jobs: &JobReconcileArgs, file: &ObjectsFile) -> anyhow::Result<Self> {
         let (client, owner) = (client.in_namespace(DEFAULT_NAMESPACE), Owner::new(&jobs.owner)?);
-        Ok(Self { client, owner, entries: file.entries()?, secrets: None, job_directory: jobs.folder.clone() })
+        Ok(Self { client, owner, entries: file.entries()?, secrets: BTreeMap::new(), job_directory: jobs.folder.clone() })
     }
 
     /// Reads this server's secret files. The error has a line for each that cannot be used.
@@ -99,7 +102,7 @@ impl Objects {
                 Err(error) => errors.push(format!("{key}: {error:#}")),
             }
         }
-        let objects = Self { secrets: Some(secrets), ..self };
+        let objects = Self { secrets, ..self };
         for ((_, path), items) in objects.items(objects.entries.keys()) {
             errors.extend(variable::check_items(&items).err().map(|error| format!("variable {path}: {error}")));
         }
@@ -111,12 +114,8 @@ impl Objects {
         self.entries.is_empty()
     }
 
-    fn secret(&self, key: &ObjectKey) -> Option<&(Zeroizing<String>, Option<Timestamp>)> {
-        self.secrets.as_ref()?.get(key)
-    }
-
     fn value(&self, key: &ObjectKey) -> &str {
-        self.secret(key).map_or("", |(value, _)| value)
+        self.secrets.get(key).map_or("", |(value, _)| value)
     }
 
     /// The values of those objects that are keys, by variable.
@@ -132,7 +131,7 @@ impl Objects {
 
     fn declared(&self, key: &ObjectKey, mark: Option<&Mark>) -> Option<Declared> {
         let entry = self.entries.get(key)?;
-        let (secret, time) = match self.secret(key) {
+        let (secret, time) = match self.secrets.get(key) {
             Some((value, time)) => (digest(value.as_bytes()), *time),
             None if entry.secret_file.is_some() => (mark.map_or_else(|| "unknown".to_owned(), |mark| mark.secret.clone()), None),
             None => (String::new(), None),
