@@ -17,6 +17,7 @@ use crate::{
 };
 use floe_model::{
     HostVolume, Job, JobKey, Namespace, Node, Timestamp, VariableKey,
+    alloc::AllocationMetric,
     identity::Issuer,
     ids::ALL_NODE_POOL,
     node::HostVolumeInfo,
@@ -223,6 +224,11 @@ impl Model {
 
     /// The warnings are dropped: those that are facts are among the findings, and a deploy shows the others.
     fn admit(&self, declared: &Declaration, mut job: Job) -> Result<Job, String> {
+        let namespaces: Vec<_> = self.state.namespaces().collect();
+        if let Some(text) = names::unknown("namespace", key_of(&job).namespace.as_str(), namespaces.iter().map(|known| known.name.as_str()))
+        {
+            return Err(format!("{text} (cluster.objects.namespaces declares namespaces)"));
+        }
         let cluster = Cluster {
             state: &self.state,
             now: self.now,
@@ -259,7 +265,7 @@ impl Model {
             if metric.is_some() || placed == 0 {
                 let which = if placed == 0 { "cannot be placed".to_owned() } else { format!("has room for only {placed}") };
                 let hints = names::misspelt(job, group, nodes).into_iter().map(|hint| format!("* {hint}"));
-                let lines = metric.map(|metric| floe_scheduler::explain(metric, &group.name)).unwrap_or_default();
+                let lines = metric.map(|metric| explain(metric, &group.name)).unwrap_or_default();
                 reasons
                     .push([format!("group {:?} {which}", group.name)].into_iter().chain(lines).chain(hints).collect::<Vec<_>>().join("\n"));
             }
@@ -267,6 +273,14 @@ impl Model {
         reasons.extend(self.apply(Command::Plan(Box::new(plan))).err());
         reasons
     }
+}
+
+/// The scheduler's reasons, without its counts by node class: here they would read as if the class were the mistake.
+fn explain(metric: &AllocationMetric, group: &str) -> Vec<String> {
+    floe_scheduler::explain(
+        &AllocationMetric { class_filtered: BTreeMap::new(), class_exhausted: BTreeMap::new(), ..metric.clone() },
+        group,
+    )
 }
 
 fn foreign_namespace(name: &Namespace) -> NamespaceSpec {

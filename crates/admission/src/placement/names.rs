@@ -50,6 +50,10 @@ pub(super) fn misspelt(job: &Job, group: &TaskGroup, nodes: &[&Node]) -> Vec<Str
     for name in networks.filter(|name| !name.contains("${") && nodes.iter().all(|node| host_network::address(node, name).is_none())) {
         found.extend(unknown("host network", name, nodes.iter().flat_map(|node| node.host_networks.keys()).map(String::as_str)));
     }
+    let wants_device = group.tasks.iter().flat_map(|task| &task.resources).any(|resources| !resources.devices.is_empty());
+    if wants_device && nodes.iter().all(|node| node.node_resources.devices.is_empty()) {
+        found.push("no host has a device; for NVIDIA's GPUs, set gpu = true".to_owned());
+    }
     found.dedup();
     found
 }

@@ -88,7 +88,7 @@ fn each_mistake_is_found_with_its_reason() {
         (of_job(json!({ "Datacenters": ["fsn2"] })), "no datacenter \"fsn2\"; did you mean \"fsn1\"?"),
         (of_job(json!({ "Datacenters": ["dc1"], "Type": "system" })), "no datacenter \"dc1\"; the inventory has: fsn1"),
         (of_job(json!({ "NodePool": "gpu" })), "no host in the node pool \"gpu\""),
-        (of_job(json!({ "Namespace": "shop" })), "namespace \"shop\" does not exist"),
+        (of_job(json!({ "Namespace": "shop" })), "there is no namespace \"shop\""),
         (of_job(on("node.class", "gpus")), "no node class \"gpus\"; did you mean \"gpu\"?"),
         (of_job(on("node.unique.name", "db1")), "did you mean \"db-1\"?"),
         (of_job(on("meta.rack", "r2")), "no host whose rack is \"r2\"; did you mean \"r1\"?"),
@@ -105,7 +105,7 @@ fn each_mistake_is_found_with_its_reason() {
         (of_task(json!({ "Driver": "raw_exec" })), "no host with the driver \"raw_exec\""),
         (of_task(json!({ "Driver": "docker", "Config": { "image": "a", "privileged": true } })), "client.images.privileged"),
         (job("a", [Value::Null, volume("pgdata"), json!({ "Resources": { "MemoryMB": 4096 } })]), "\"memory\" exhausted"),
-        (gpu("nvidia/gpu"), "missing 2 of device"),
+        (gpu("nvidia/gpu"), "set gpu = true"),
         (site(), "no host serves a.example.com"),
         (with_secret("PASSWORD"), "there is no declared key \"PASSWORD\""),
     ];

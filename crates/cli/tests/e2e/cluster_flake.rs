@@ -81,10 +81,16 @@ fn init_writes_the_whole_template_and_keeps_the_secrets_outside() {
             [0o700, 0o600]
         );
         let example = read(world, "default/hosts.nix").replace("# notifications", "notifications").replace("# backup =", "backup =");
-        let example = example.replace("#   ", "").replace("# };", "};");
+        let example = example.replace("# variables", "variables").replace("#   ", "").replace("# };", "};");
         world.file("default/hosts.nix", &example);
         cluster(world, &["check", "default"]).ok();
-        assert!(cluster(world, &["secrets", "default"]).stderr.contains("backup-ssh-key.pub to the authorized keys"));
+        cluster(world, &["secrets", "default"])
+            .fails(1, &["backup-ssh-key.pub to the authorized keys", "example-token, which does not exist"]);
+        for (text, error) in [("\n".to_owned(), "which is empty"), ("x".repeat(70_000), "example-token")] {
+            world.file(".floe-secrets/default/example-token", text);
+            cluster(world, &["secrets", "default"]).fails(1, &[error]);
+        }
+        world.file(".floe-secrets/default/example-token", "a token");
         assert!(read(world, ".floe-secrets/default/backup-ssh-key.pub").starts_with("ssh-ed25519 "));
         let password = read(world, ".floe-secrets/default/backup-password");
         assert!(password.len() > 40 && cluster(world, &["secrets", "default"]).ok().contains("All secrets exist"));
@@ -181,6 +187,20 @@ fn each_host_can_decrypt_only_its_own_secrets() {
         cluster(world, &["secrets", "site"]).ok();
         assert_eq!(decrypt("w", "w/extra-own").ok(), "a secret of the operator");
         assert!(!world.dir().join("site/secrets/s/extra-own.age").exists());
+
+        let variables = r#"variables.a = { P.generate = true; M.file = "mail"; }; secrets ="#;
+        world.file("site/hosts.nix", read(world, "site/hosts.nix").replacen("secrets =", variables, 1));
+        world.file(".floe-secrets/site/mail", "first");
+        cluster(world, &["secrets", "site"]).ok();
+        let generated = read(world, ".floe-secrets/site/default.a.P");
+        // A second operator's directory may lack the generated value.
+        fs::remove_file(world.dir().join(".floe-secrets/site/default.a.P")).unwrap();
+        world.file(".floe-secrets/site/mail", "second");
+        assert_eq!(cluster(world, &["secrets", "site"]).ok().lines().count(), 1);
+        assert_eq!(["mail", "default.a.P"].map(|name| decrypt("s", &format!("s/variable-{name}")).ok()), ["second", &generated]);
+        assert!(file_names(&world.dir().join("site/secrets/w")).iter().all(|name| !name.starts_with("variable")));
+        assert!(cluster(world, &["secrets", "site"]).ok().contains("All secrets exist"));
+
         let leak = world.file("site/notes", "a secret of the operator");
         cluster(world, &["secrets", "site"]).fails(1, &["notes contains an unencrypted secret"]);
         fs::remove_file(leak).unwrap();

@@ -85,6 +85,11 @@ fn objects_are_created_once_and_pruning_keeps_data_and_what_was_there() {
         }
 
         let mut changed = all.clone();
+        changed["authMethods"]["sso"]["default"] = json!(true);
+        flake.run(&changed, &[]).ok();
+        changed["authMethods"]["new"] = changed["authMethods"]["sso"].clone();
+        flake.run(&changed, &[]).fails(1, &["only one auth method"]);
+        changed["authMethods"]["sso"]["default"] = json!(false);
         changed["bindingRules"]["staff"]["selector"] = json!("ops in list.groups");
         changed["roles"]["staff"]["policies"] = json!(["read"]);
         changed["volumes"]["data@team"]["parameters"] = json!({ "mode": "0750" });
@@ -119,6 +124,7 @@ fn bad_input_is_named_and_changes_nothing() {
         world.floe(&["namespace", "apply", "-description", "By hand", "manual"]).ok();
         let key = |source: Value| json!({ "a": { "KEY": source } });
         let half = "x".repeat(40_000);
+        world.floe(&["var", "set", "full", &format!("A={half}")]).ok();
         let table = [
             ("variables", key(json!({ "file": "/nonexistent" })), "variable a:KEY: the secret file /nonexistent"),
             ("variables", key(flake.secret("empty", "\n")), "empty: it is missing or empty"),
@@ -127,6 +133,10 @@ fn bad_input_is_named_and_changes_nothing() {
             ("variables", json!({ "a@nowhere": { "KEY": flake.secret("fine", "x") } }), "the namespace does not exist"),
             ("policies", json!({ "p": { "rules": "namespace {" } }), "policy p: "),
             ("policies", json!({ "p": { "rules": "node { policy = \"read\" }", "job": "web" } }), "unknown field `job`"),
+            ("variables", json!({ "full": { "B": flake.secret("half", &half) } }), "variable full, with its other keys"),
+            ("roles", json!({ "r": { "policies": ["nope"] } }), "role r: the policy nope does not exist"),
+            ("bindingRules", json!({ "b": { "authMethod": "nope", "selector": "", "bindType": "management" } }), "auth-method nope"),
+            ("volumes", json!({ "data": { "host": "gone" } }), "its host gone is no ready node"),
             ("namespaces", json!({ "theirs": {} }), "namespace theirs: it belongs to cluster.other"),
             ("namespaces", json!({ "manual": {} }), "namespace manual: it was made by hand"),
         ];
@@ -166,7 +176,7 @@ fn a_changed_file_rolls_its_job_and_nothing_else_replaces_a_value() {
         assert_contains(&converge(&[], "second-value", 1), &["the cluster has a newer secret"]);
         world.file("token", "second-value");
         world.floe(&["var", "set", "-detach", "nomad/jobs/site", "TOKEN=manual"]).ok();
-        assert_contains(&converge(&[], "manual", 2), &["changed by hand"]);
+        assert_contains(&converge(&[], "manual", 2), &["changed or deleted by hand"]);
         converge(&["-force"], "second-value", 3);
     });
 }

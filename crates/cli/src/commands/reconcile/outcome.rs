@@ -93,7 +93,11 @@ impl OutcomeCounts {
     pub(in crate::commands) fn summary(&self) -> String {
         let parts: Vec<String> =
             Outcome::ALL.iter().filter(|c| self.count(**c) > 0).map(|c| format!("{} {}", self.count(*c), c.as_str())).collect();
-        if parts.is_empty() { "no jobs are declared, and none is owned".to_owned() } else { parts.join(", ") }
+        match (parts.is_empty(), self.declared.is_empty()) {
+            (true, true) => "no jobs are declared, and none is owned".to_owned(),
+            (true, false) => "no job's declaration has changed".to_owned(),
+            (false, _) => parts.join(", "),
+        }
     }
     pub(in crate::commands) fn exit_code(&self, dry_run: bool) -> ExitCode {
         let changes = self.count(Outcome::Created) + self.count(Outcome::Changed) + self.count(Outcome::Pruned);

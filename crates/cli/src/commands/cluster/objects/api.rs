@@ -12,7 +12,7 @@ use floe_api::{
 };
 use floe_control::declared_objects::{Kind, ObjectKey, Stored};
 use floe_model::{
-    HostVolume, NodeStatus, StringMap,
+    HostVolume, NodeId, NodeStatus, StringMap,
     acl::{AclRole, AuthMethod, BindingRule},
     host_volume::HostVolumeState,
     tenancy::{NamespaceSpec, NodePool},
@@ -43,8 +43,7 @@ pub(super) async fn find(
     let (client, name) = (client.in_namespace(key.namespace.as_str()), key.name.clone());
     let (stored, id) = match (key.kind, declared) {
         (_, Some(Object::Key { path, key })) => {
-            let value =
-                optional(client.call(endpoint::Variable(path.clone()), &[], &()).await)?.and_then(|mut found| found.items.remove(key));
+            let value = items(&client, path).await?.remove(key);
             let compare = |value: String| if digest(value.as_bytes()) == secret { Stored::Same } else { Stored::Different };
             return Ok(Found { stored: value.map_or(Stored::Absent, compare), id: String::new() });
         }
@@ -122,6 +121,25 @@ async fn find_volume(client: &ApiClient, declared: &HostVolume, host: &str) -> R
     Ok(Found { stored: if is_same { Stored::Same } else { Stored::Different }, id: found.id.to_string() })
 }
 
+/// The objects that this one names, and that must exist when it is written.
+pub(super) fn references(object: &Object) -> Vec<ObjectKey> {
+    match object {
+        Object::Role(role) => role.policies.iter().map(|link| ObjectKey::global(Kind::Policy, &link.name)).collect(),
+        Object::BindingRule(rule) => vec![ObjectKey::global(Kind::AuthMethod, &rule.auth_method)],
+        _ => Vec::new(),
+    }
+}
+
+pub(super) async fn ready_node(client: &ApiClient, host: &str) -> anyhow::Result<NodeId> {
+    let node = client.nodes(Rows::default()).await?.into_iter().find(|node| node.name == host && node.status == NodeStatus::Ready);
+    Ok(node.with_context(|| format!("its host {host} is no ready node"))?.id)
+}
+
+/// The items of a variable; none if it does not exist.
+pub(super) async fn items(client: &ApiClient, path: &str) -> Result<StringMap, ApiError> {
+    Ok(optional(client.call(endpoint::Variable(path.to_owned()), &[], &()).await)?.map(|found| found.items).unwrap_or_default())
+}
+
 /// Creates an object or, with the `id` that [`find`] gave, replaces it. Returns its ID. Keys are written by [`set_keys`].
 pub(super) async fn write(client: &ApiClient, object: &Object, secret: &str, id: &str) -> anyhow::Result<String> {
     match object {
@@ -146,12 +164,7 @@ pub(super) async fn write(client: &ApiClient, object: &Object, secret: &str, id:
 }
 
 async fn write_volume(client: &ApiClient, volume: &HostVolume, host: &str, id: &str) -> anyhow::Result<String> {
-    let node_id = if id.is_empty() {
-        let node = client.nodes(Rows::default()).await?.into_iter().find(|node| node.name == host && node.status == NodeStatus::Ready);
-        node.with_context(|| format!("its host {host} is no ready node"))?.id
-    } else {
-        client.host_volume(id).await?.volume.node_id
-    };
+    let node_id = if id.is_empty() { ready_node(client, host).await? } else { client.host_volume(id).await?.volume.node_id };
     Ok(client.put_host_volume("create", HostVolume { id: id.into(), node_id, ..volume.clone() }).await?.volume.id.to_string())
 }
 

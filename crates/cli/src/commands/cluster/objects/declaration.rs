@@ -97,6 +97,8 @@ impl ObjectsFile {
                 Err(error) => errors.push(format!("{key}: {error:#}")),
             }
         }
+        let defaults = entries.values().filter(|entry| matches!(&entry.object, Object::AuthMethod(method) if method.is_default));
+        errors.extend((defaults.count() > 1).then(|| "only one auth method can be the default".to_owned()));
         ensure!(errors.is_empty(), "{}", errors.join("\n"));
         Ok(entries)
     }

@@ -21,7 +21,7 @@ use crate::{
 use anyhow::{Context, ensure};
 use declaration::{Entries, digest};
 use floe_api::ApiClient;
-use floe_control::declared_objects::{Case, Declared, Kind, Mark, ObjectKey, Step};
+use floe_control::declared_objects::{Case, Declared, Kind, Mark, ObjectKey, Step, Stored};
 use floe_model::{Namespace, StringMap, Timestamp, declared::Owner, ids::DEFAULT_NAMESPACE, variable};
 use marks::Ownership;
 use std::{
@@ -174,6 +174,7 @@ impl Objects {
             let (mut plan, mut ownership) = self.plan(is_forced).await?;
             ensure_none_refused(&plan, &ownership)?;
             plan.retain(|planned| planned.step.writes());
+            plan.sort_by_key(|planned| (planned.key.kind, self.becomes_default(&planned.key)));
             let written = self.write_planned(&plan, &mut ownership).await;
             let saved = ownership.save(&self.client).await.context("record the declared objects");
             written.and(saved)
@@ -183,6 +184,7 @@ impl Objects {
 
     async fn write_planned(&self, plan: &[Planned], ownership: &mut Ownership) -> anyhow::Result<()> {
         let namespaces = self.missing_namespaces(plan).await?;
+        self.check_writable(plan).await?;
         // If this run is killed, the next one must know that the owner created these.
         for planned in plan.iter().filter(|planned| planned.step == Step::Create && !planned.key.kind.holds_data()) {
             ownership.own.insert(planned.key.clone(), Mark { is_created: true, ..Mark::default() });
@@ -208,6 +210,31 @@ impl Objects {
             }
         }
         keys.iter().for_each(|planned| planned.finish(String::new(), ownership));
+        Ok(())
+    }
+
+    /// The servers allow one default auth method, so the old one must give way first.
+    fn becomes_default(&self, key: &ObjectKey) -> bool {
+        matches!(self.entries.get(key).map(|entry| &entry.object), Some(Object::AuthMethod(method)) if method.is_default)
+    }
+
+    /// Finds what would fail a later write of the plan, before the first.
+    async fn check_writable(&self, plan: &[Planned]) -> anyhow::Result<()> {
+        for Planned { key, step, .. } in plan {
+            let Some(entry) = self.entries.get(key) else { continue };
+            for other in api::references(&entry.object).iter().filter(|other| plan.iter().all(|planned| planned.key != **other)) {
+                let exists = api::find(&self.client, other, None, "", "").await?.stored != Stored::Absent;
+                ensure!(exists, Refusal(format!("{key}: the {other} does not exist: declare it")));
+            }
+            if let (Object::Volume(_, host), Step::Create) = (&entry.object, step) {
+                api::ready_node(&self.client, host).await.with_context(|| key.to_string())?;
+            }
+        }
+        for ((namespace, path), declared) in self.items(plan.iter().map(|planned| &planned.key)) {
+            let mut items = api::items(&self.client.in_namespace(namespace.as_str()), &path).await?;
+            items.extend(declared);
+            variable::check_items(&items).map_err(|error| Refusal(format!("variable {path}, with its other keys: {error}")))?;
+        }
         Ok(())
     }
 
@@ -238,6 +265,7 @@ impl Objects {
             for Planned { key, step, id, .. } in plan.into_iter().rev().filter(is_undeclared) {
                 let in_use =
                     if step == Step::Prune { api::delete(&self.client, &key, &id).await.with_context(|| key.to_string())? } else { None };
+                let was_written = ownership.own.get(&key).is_some_and(|mark| !mark.spec.is_empty());
                 let (outcome, detail) = match (&in_use, step) {
                     (Some(reason), _) => (Outcome::Kept, format!("{UNDECLARED}, but {reason}")),
                     (None, Step::Prune) => (Outcome::Pruned, String::new()),
@@ -249,7 +277,9 @@ impl Objects {
                 }
                 // A namespace can be deleted only once the marks in it are gone.
                 ownership.save(&self.client).await.context("record the declared objects")?;
-                Difference { key, outcome, detail }.print();
+                if was_written || step == Step::Prune {
+                    Difference { key, outcome, detail }.print();
+                }
             }
             Ok(())
         })
@@ -267,7 +297,7 @@ impl Planned {
             Step::Unchanged | Step::Adopt => return None,
             Step::Create => (Outcome::Created, String::new()),
             Step::Update => (Outcome::Changed, String::new()),
-            Step::KeepManualChange => (Outcome::Kept, "it was changed by hand; floe cluster apply undoes that".to_owned()),
+            Step::KeepManualChange => (Outcome::Kept, "it was changed or deleted by hand; floe cluster apply undoes that".to_owned()),
             Step::KeepNewerSecret => (Outcome::Kept, "the cluster has a newer secret than this server".to_owned()),
             Step::KeepExistingValue => (Outcome::Kept, "it has another value, which a generated one never replaces".to_owned()),
             Step::Prune if in_use.is_empty() => (Outcome::Pruned, String::new()),

@@ -7,9 +7,12 @@ use anyhow::{Context, ensure};
 use floe_inventory::{Host, SecretDelivery};
 use std::{
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
+
+/// The extension of the file beside an encrypted value that has [`SecretStore::digest_of_value`].
+const DIGEST: &str = "digest";
 
 fn directory(project: &Project, host: &Host) -> PathBuf {
     project.root.join("secrets").join(&host.name)
@@ -53,40 +56,46 @@ pub(super) fn is_outdated(project: &Project, host: &Host) -> bool {
     !files.is_empty() && (files.iter().any(|(_, path)| !path.exists()) || fs::read_to_string(path).ok() != Some(text))
 }
 
-fn values_stamp(project: &Project, host: &Host) -> PathBuf {
-    directory(project, host).join("encrypted-values")
-}
-
-/// Whether the file of a declared variable has changed since it was encrypted for the host.
-pub(super) fn has_old_values(store: &SecretStore, project: &Project, host: &Host) -> anyhow::Result<bool> {
-    let digest = store.digest_of_variables(project, host)?.filter(|_| exists(project, host));
-    Ok(digest.is_some() && fs::read_to_string(values_stamp(project, host)).ok() != digest)
+/// Encrypts the declared values whose files have been edited since; returns the encrypted files.
+pub(super) fn write_edited(store: &SecretStore, project: &Project, host: &Host) -> anyhow::Result<Vec<PathBuf>> {
+    let mut written = Vec::new();
+    for (kind, path) in encrypted_files(project, host) {
+        if store.digest_of_value(kind)?.is_some_and(|digest| fs::read_to_string(path.with_extension(DIGEST)).ok() != Some(digest)) {
+            write_one(store, project, host, (kind, &path))?;
+            written.push(path);
+        }
+    }
+    Ok(written)
 }
 
 /// Encrypts all secrets of a host; returns the files.
 pub(super) fn write(store: &SecretStore, project: &Project, host: &Host) -> anyhow::Result<Vec<PathBuf>> {
     let encrypted = encrypted_files(project, host);
-    let Some(recipient) = host.recipient.as_deref().filter(|_| !encrypted.is_empty()) else { return Ok(Vec::new()) };
+    if host.recipient.is_none() || encrypted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (stamp, text) = stamp(project, host);
+    fs::create_dir_all(directory(project, host)).with_context(|| format!("create {}", directory(project, host).display()))?;
+    encrypted.iter().try_for_each(|(kind, _)| store.require(*kind, &host.name).map(drop))?;
+    files::write_atomic(&stamp, b"", true)?;
+    encrypted.iter().try_for_each(|(kind, path)| write_one(store, project, host, (*kind, path)))?;
+    files::write_atomic(&stamp, text.as_bytes(), true)?;
+    Ok(encrypted.into_iter().map(|(_, path)| path).collect())
+}
+
+fn write_one(store: &SecretStore, project: &Project, host: &Host, (kind, path): (SecretKind<'_>, &Path)) -> anyhow::Result<()> {
     let (program, flags) = match project.declared.cluster.secrets {
         Some(SecretDelivery::SopsNix) => {
             ("sops", ["--config", "/dev/null", "--encrypt", "--input-type=binary", "--output-type=json", "--age"].as_slice())
         }
         _ => ("age", ["--armor", "--recipient"].as_slice()),
     };
-    let (stamp, text) = stamp(project, host);
-    fs::create_dir_all(directory(project, host)).with_context(|| format!("create {}", directory(project, host).display()))?;
-    encrypted.iter().try_for_each(|(kind, _)| store.require(*kind, &host.name).map(drop))?;
-    files::write_atomic(&stamp, b"", true)?;
-    for (kind, path) in &encrypted {
-        let output = Command::new(program).args(flags).arg(recipient).arg(store.path(*kind, &host.name)).stdin(Stdio::null()).output();
-        let output = output.with_context(|| format!("run {program} to encrypt the secrets (nix shell nixpkgs#{program})"))?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{}: {program} failed; check hosts.{}.recipient: {}", host.name, host.name, stderr.trim());
-        files::write_atomic(path, &output.stdout, true)?;
-    }
-    if let Some(digest) = store.digest_of_variables(project, host)? {
-        files::write_atomic(&values_stamp(project, host), digest.as_bytes(), true)?;
-    }
-    files::write_atomic(&stamp, text.as_bytes(), true)?;
-    Ok(encrypted.into_iter().map(|(_, path)| path).collect())
+    let recipient = host.recipient.as_deref().context("invariant: a host with encrypted secrets has a recipient")?;
+    store.require(kind, &host.name)?;
+    let output = Command::new(program).args(flags).arg(recipient).arg(store.path(kind, &host.name)).stdin(Stdio::null()).output();
+    let output = output.with_context(|| format!("run {program} to encrypt the secrets (nix shell nixpkgs#{program})"))?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}: {program} failed; check hosts.{}.recipient: {}", host.name, host.name, stderr.trim());
+    files::write_atomic(path, &output.stdout, true)?;
+    store.digest_of_value(kind)?.map_or(Ok(()), |digest| files::write_atomic(&path.with_extension(DIGEST), digest.as_bytes(), true))
 }

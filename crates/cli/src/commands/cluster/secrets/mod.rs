@@ -217,7 +217,9 @@ impl SecretStore {
             TAILSCALE_AUTH_KEY => "put a reusable Tailscale auth key there",
             SecretKind::Extra(_) => "put the secret there, or remove it from extraSecrets",
             SecretKind::Variable { is_generated: false, .. } => "put the value there, or set generate = true in the inventory",
-            SecretKind::Variable { .. } => "restore it from your backup or from a server; floe cluster secrets creates a new one",
+            SecretKind::Variable { .. } => {
+                "restore it from your backup or from a server; floe creates it only while no server or encrypted file has it"
+            }
             _ => "restore it from your backup or from a server, or set -secrets-dir; floe cluster secrets creates it for a new cluster",
         };
         // A REST server may need no credentials.
@@ -268,10 +270,11 @@ impl SecretStore {
     pub(super) fn update_encrypted(&self, project: &Project) -> anyhow::Result<Vec<PathBuf>> {
         let mut written = Vec::new();
         for host in project.declared.hosts.values() {
-            if encrypt::is_outdated(project, host) || encrypt::has_old_values(self, project, host)? {
+            if encrypt::is_outdated(project, host) {
                 self.issue_host_secret(host, false)?;
                 written.extend(encrypt::write(self, project, host)?);
             }
+            written.extend(encrypt::write_edited(self, project, host)?);
         }
         Ok(written)
     }

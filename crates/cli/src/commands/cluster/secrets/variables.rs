@@ -1,9 +1,8 @@
 //! The secret files of `cluster.variables`, and of the objects that have a secret.
 
-use super::{SecretKind, SecretStore, encrypt, host_secrets};
+use super::{SecretKind, SecretStore, encrypt};
 use crate::commands::cluster::project::Project;
 use anyhow::Context;
-use floe_inventory::Host;
 use floe_pki::Fingerprint;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
@@ -28,16 +27,14 @@ impl SecretStore {
         Ok(created)
     }
 
-    /// A digest of the host's declared values, by which an edited file is noticed and encrypted again. It covers the keyring key, so that
-    /// the flake does not help to guess a weak password. `None` without such values, or if this machine lacks a file.
-    pub(super) fn digest_of_variables(&self, project: &Project, host: &Host) -> anyhow::Result<Option<String>> {
-        let mut kinds: Vec<_> = host_secrets(&project.declared, host).into_iter().map(|(kind, _)| kind).collect();
-        kinds.retain(|kind| matches!(kind, SecretKind::Variable { .. }));
-        if kinds.is_empty() {
+    /// A digest of a value that the operator supplies, by which an edited file is noticed and encrypted again. It covers the keyring key,
+    /// so that the flake does not help to guess a weak password. `None` for other secrets, and if this machine lacks the file.
+    pub(super) fn digest_of_value(&self, kind: SecretKind<'_>) -> anyhow::Result<Option<String>> {
+        if !matches!(kind, SecretKind::Variable { is_generated: false, .. }) {
             return Ok(None);
         }
-        let digest = |kind| anyhow::Ok(self.read(kind, "")?.map(|bytes| Fingerprint::of(&bytes).to_string()));
-        let digests = [SecretKind::Keyring].into_iter().chain(kinds).map(digest).collect::<anyhow::Result<Option<String>>>()?;
-        Ok(digests.map(|digests| format!("{}\n", Fingerprint::of(digests.as_bytes()))))
+        let Some(value) = self.read(kind, "")? else { return Ok(None) };
+        let key = self.require(SecretKind::Keyring, &format!("the encryption of {}", kind.name()))?;
+        Ok(Some(format!("{}\n", Fingerprint::of(&Zeroizing::new([key.as_slice(), &value].concat())))))
     }
 }
