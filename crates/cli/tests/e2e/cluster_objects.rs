@@ -90,6 +90,13 @@ fn objects_are_created_once_and_pruning_keeps_data_and_what_was_there() {
         changed["authMethods"]["new"] = changed["authMethods"]["sso"].clone();
         flake.run(&changed, &[]).fails(1, &["only one auth method"]);
         changed["authMethods"]["sso"]["default"] = json!(false);
+        flake.run(&changed, &[]).ok();
+        changed["authMethods"]["renamed"] = changed["authMethods"].as_object_mut().unwrap().remove("new").unwrap();
+        assert_contains(&flake.run(&changed, &[]).ok(), &["created    auth-method renamed", "pruned     auth-method new"]);
+        let mut dangling = changed.clone();
+        dangling["policies"].as_object_mut().unwrap().remove("read");
+        flake.run(&dangling, &["-dry-run"]).fails(255, &[]);
+        flake.run(&dangling, &[]).fails(1, &["role staff: the policy read is no longer declared"]);
         changed["bindingRules"]["staff"]["selector"] = json!("ops in list.groups");
         changed["roles"]["staff"]["policies"] = json!(["read"]);
         changed["volumes"]["data@team"]["parameters"] = json!({ "mode": "0750" });

@@ -130,6 +130,11 @@ pub(super) fn references(object: &Object) -> Vec<ObjectKey> {
     }
 }
 
+/// The name of the cluster's default auth method.
+pub(super) async fn default_method(client: &ApiClient) -> Result<Option<String>, ApiError> {
+    Ok(client.call(endpoint::AuthMethods, &[], &()).await?.value.into_iter().find(|method| method.is_default).map(|method| method.name))
+}
+
 pub(super) async fn ready_node(client: &ApiClient, host: &str) -> anyhow::Result<NodeId> {
     let node = client.nodes(Rows::default()).await?.into_iter().find(|node| node.name == host && node.status == NodeStatus::Ready);
     Ok(node.with_context(|| format!("its host {host} is no ready node"))?.id)
@@ -150,6 +155,11 @@ pub(super) async fn write(client: &ApiClient, object: &Object, secret: &str, id:
             return Ok(client.call(endpoint::CreateAclRole, &[], &AclRole { id: id.to_owned(), ..role.clone() }).await?.value.id);
         }
         Object::AuthMethod(method) => {
+            // The servers allow one default. The caller has checked that the old one is the owner's.
+            if let Some(old) = default_method(client).await?.filter(|old| method.is_default && *old != method.name) {
+                let old = client.call(endpoint::ReadAuthMethod(old), &[], &()).await?.value;
+                client.call(endpoint::CreateAuthMethod, &[], &AuthMethod { is_default: false, ..old }).await?;
+            }
             let mut method = method.clone();
             secret.clone_into(&mut method.config.client_secret);
             client.call(endpoint::CreateAuthMethod, &[], &method).await?;

@@ -158,13 +158,13 @@ impl Objects {
     /// What `floe cluster apply` would change, and what it would leave as it is.
     pub(super) async fn compare(&self) -> anyhow::Result<Vec<Difference>> {
         let (plan, ownership) = self.plan(true).await?;
-        Ok(plan.iter().filter_map(|planned| planned.difference(&ownership)).collect())
+        self.differences(&plan, &ownership).await
     }
 
     /// Creates and updates the declared objects.
     pub(super) async fn write(&self, is_forced: bool) -> anyhow::Result<()> {
         let (plan, ownership) = self.plan(is_forced).await?;
-        ensure_none_refused(&plan, &ownership)?;
+        ensure_none_refused(self.differences(&plan, &ownership).await?)?;
         let kept = plan.iter().filter(|planned| planned.step.keeps()).filter_map(|planned| planned.difference(&ownership));
         kept.for_each(|difference| difference.print());
         if plan.iter().all(|planned| !planned.step.writes()) {
@@ -172,9 +172,8 @@ impl Objects {
         }
         while_holding(&self.client, LOCK_PATH, async {
             let (mut plan, mut ownership) = self.plan(is_forced).await?;
-            ensure_none_refused(&plan, &ownership)?;
+            ensure_none_refused(self.differences(&plan, &ownership).await?)?;
             plan.retain(|planned| planned.step.writes());
-            plan.sort_by_key(|planned| (planned.key.kind, self.becomes_default(&planned.key)));
             let written = self.write_planned(&plan, &mut ownership).await;
             let saved = ownership.save(&self.client).await.context("record the declared objects");
             written.and(saved)
@@ -213,19 +212,38 @@ impl Objects {
         Ok(())
     }
 
-    /// The servers allow one default auth method, so the old one must give way first.
-    fn becomes_default(&self, key: &ObjectKey) -> bool {
-        matches!(self.entries.get(key).map(|entry| &entry.object), Some(Object::AuthMethod(method)) if method.is_default)
+    /// The declared objects that name one which is missing or about to be pruned, or that would take another's place as the default.
+    async fn conflicts(&self, plan: &[Planned]) -> anyhow::Result<Vec<Difference>> {
+        let is_pruned = |key: &ObjectKey| plan.iter().any(|planned| planned.key == *key && planned.step == Step::Prune);
+        let mut found = Vec::new();
+        for (key, entry) in &self.entries {
+            let mut refuse = |detail| found.push(Difference { key: key.clone(), outcome: Outcome::Refused, detail });
+            for other in api::references(&entry.object).iter().filter(|other| !self.entries.contains_key(other)) {
+                if is_pruned(other) {
+                    refuse(format!("the {other} is no longer declared: declare it"));
+                } else if api::find(&self.client, other, None, "", "").await?.stored == Stored::Absent {
+                    refuse(format!("the {other} does not exist: declare it"));
+                }
+            }
+            if matches!(&entry.object, Object::AuthMethod(method) if method.is_default)
+                && let Some(other) = api::default_method(&self.client).await?.map(|name| ObjectKey::global(Kind::AuthMethod, &name))
+                && !self.entries.contains_key(&other)
+                && !is_pruned(&other)
+            {
+                refuse(format!("the {other} is the default, and is not declared: change that first"));
+            }
+        }
+        Ok(found)
+    }
+
+    async fn differences(&self, plan: &[Planned], ownership: &Ownership) -> anyhow::Result<Vec<Difference>> {
+        Ok(plan.iter().filter_map(|planned| planned.difference(ownership)).chain(self.conflicts(plan).await?).collect())
     }
 
     /// Finds what would fail a later write of the plan, before the first.
     async fn check_writable(&self, plan: &[Planned]) -> anyhow::Result<()> {
         for Planned { key, step, .. } in plan {
             let Some(entry) = self.entries.get(key) else { continue };
-            for other in api::references(&entry.object).iter().filter(|other| plan.iter().all(|planned| planned.key != **other)) {
-                let exists = api::find(&self.client, other, None, "", "").await?.stored != Stored::Absent;
-                ensure!(exists, Refusal(format!("{key}: the {other} does not exist: declare it")));
-            }
             if let (Object::Volume(_, host), Step::Create) = (&entry.object, step) {
                 api::ready_node(&self.client, host).await.with_context(|| key.to_string())?;
             }
@@ -324,8 +342,8 @@ impl Planned {
     }
 }
 
-fn ensure_none_refused(plan: &[Planned], ownership: &Ownership) -> anyhow::Result<()> {
-    let refused = plan.iter().filter_map(|planned| planned.difference(ownership)).filter(|difference| difference.outcome.is_error());
+fn ensure_none_refused(differences: Vec<Difference>) -> anyhow::Result<()> {
+    let refused = differences.into_iter().filter(|difference| difference.outcome.is_error());
     let lines: Vec<_> = refused.map(|Difference { key, detail, .. }| format!("{key}: {detail}")).collect();
     ensure!(lines.is_empty(), Refusal(lines.join("\n")));
     Ok(())
