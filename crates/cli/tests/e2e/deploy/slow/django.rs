@@ -107,6 +107,8 @@ fn guide_takes_django_through_a_week() {
         laptop.sh(&format!("export FLOE_TOKEN={secret} GITHUB_ACTOR=runner\n{}", next("floe deploy"))).ok();
         let release = server.api().get("/v1/release/shop?namespace=shop");
         assert_eq!((&release["Person"], &release["Token"]), (&json!("runner"), &json!("shop CI")));
+        let previews = laptop.sh(next("app token -previews")).ok();
+        laptop.sh(&format!("FLOE_TOKEN={} floe var get nomad/apps/shop", previews.trim())).fails(1, &["Permission denied"]);
 
         let copy = format!(
             "mkdir ../blog; cp -r ./* ../blog; cd ../blog; sed -i 's/app = .shop./app = \"blog\"/; s/{NAME}/blog.{NAME}/' jobs.nix"
