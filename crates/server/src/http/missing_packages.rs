@@ -143,6 +143,8 @@ async fn has_path(ctx: &Ctx, node: &Node, name: &str) -> Result<bool, String> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use super::*;
 
     #[test]
