@@ -54,11 +54,15 @@ pub(crate) async fn stop_orphans(paths: &NodePaths, cgroup_parent: &str, known: 
     }
 }
 
-/// Whether `shims` is in a data directory whose database another agent has locked.
+/// Whether `shims` is in a data directory that another agent has locked.
 fn has_other_agent(shims: &Path, own_shims: &Path) -> bool {
     let data = shims.ancestors().nth(2).filter(|data| Some(*data) != own_shims.ancestors().nth(2));
-    let lock = data.and_then(|data| File::open(data.join(STATE_FILE)).ok());
-    lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    // Client-only agents of older builds lock the database but not the directory.
+    data.is_some_and(|data| is_locked(&data.join(DataDir::LOCK_FILE)) || is_locked(&data.join(STATE_FILE)))
+}
+
+fn is_locked(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// The ID under which the node in this data directory last ran.

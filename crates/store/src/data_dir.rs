@@ -10,8 +10,6 @@ use std::{
 
 /// Owner-only access, because the directory holds secrets.
 const MODE: u32 = 0o700;
-/// The lock file. It remains after the agent exits; only the lock on it matters.
-const LOCK_FILE: &str = "lock";
 /// Maximum number of bytes read from the lock file.
 const MAX_LOCK_FILE_BYTES: u64 = 4096;
 
@@ -52,13 +50,16 @@ struct Inner {
 }
 
 impl DataDir {
+    /// The lock file, relative to the directory. It remains after the agent exits; only the lock on it matters.
+    pub const LOCK_FILE: &str = "lock";
+
     /// Creates the directory if needed, and locks it.
     ///
     /// # Errors
     /// If another process holds the lock, or the directory cannot be created.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         create_private_dir(path)?;
-        let lock_path = path.join(LOCK_FILE);
+        let lock_path = path.join(Self::LOCK_FILE);
         let io_error = |source| DataDirError::Io { path: lock_path.clone(), source };
         let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&lock_path).map_err(io_error)?;
         match file.try_lock() {
