@@ -4,6 +4,7 @@ set -euo pipefail
 shopt -s nullglob
 # A build without a sandbox must not reach this machine's own agent.
 export FLOE_ADDR=http://127.0.0.1:0
+unset FLOE_TOKEN NOMAD_TOKEN
 
 # usage: validate config|job FILE...
 validate() {

@@ -89,10 +89,29 @@ fn objects_are_created_once_and_pruning_keeps_data_and_what_was_there() {
         flake.run(&changed, &[]).ok();
         changed["authMethods"]["new"] = changed["authMethods"]["sso"].clone();
         flake.run(&changed, &[]).fails(1, &["only one auth method"]);
+        flake.run(&changed, &["-dry-run"]).fails(255, &["only one auth method"]);
         changed["authMethods"]["sso"]["default"] = json!(false);
         flake.run(&changed, &[]).ok();
         changed["authMethods"]["renamed"] = changed["authMethods"].as_object_mut().unwrap().remove("new").unwrap();
         assert_contains(&flake.run(&changed, &[]).ok(), &["created    auth-method renamed", "pruned     auth-method new"]);
+        let mut broken = changed.clone();
+        broken["authMethods"].as_object_mut().unwrap().remove("renamed");
+        broken["authMethods"]["broken"] =
+            json!({ "type": "JWT", "maxTokenTtl": "1h", "default": true, "config": { "JWTValidationPubKeys": ["junk"] } });
+        flake.run(&broken, &[]).fails(1, &["auth-method broken"]);
+        assert_eq!(flake.agent.api().get("/v1/acl/auth-method/renamed")["Default"], true);
+        let mut named = changed.clone();
+        named["namespaces"]["team"] = json!({ "node_pool_config": { "default": "edge" } });
+        named["policies"]["mail"]["attach"]["namespace"] = json!("team");
+        for (kind, name, error) in [
+            ("roles", "staff", "the role staff"),
+            ("nodePools", "edge", "the node-pool edge"),
+            ("namespaces", "team", "the namespace team"),
+        ] {
+            let mut dangling = named.clone();
+            dangling[kind].as_object_mut().unwrap().remove(name);
+            flake.run(&dangling, &[]).fails(1, &[&format!("{error} is no longer declared")]);
+        }
         let mut dangling = changed.clone();
         dangling["policies"].as_object_mut().unwrap().remove("read");
         flake.run(&dangling, &["-dry-run"]).fails(255, &[]);

@@ -49,7 +49,10 @@ pub(super) async fn command(client: ApiClient, args: &ClusterJobsArgs) -> anyhow
     let objects = args.objects.as_deref().map(objects::read_file).transpose()?.unwrap_or_default();
     let declaration = Declaration { client: &client, jobs, objects, store, revision, deploy_time };
     if jobs.dry_run {
-        return declaration.dry_run().await;
+        return Ok(declaration.dry_run(args.force).await.unwrap_or_else(|error| {
+            output::error(&error);
+            ExitCode::from(crate::commands::plan::EXIT_ERROR)
+        }));
     }
     if args.force {
         return declaration.force().await;
@@ -93,7 +96,11 @@ impl Declaration<'_> {
         Objects::new(self.client, self.jobs, &self.objects)?.with_secrets(&self.objects, self.deploy_time)
     }
 
-    async fn dry_run(&self) -> anyhow::Result<ExitCode> {
+    async fn dry_run(&self, is_forced: bool) -> anyhow::Result<ExitCode> {
+        // A token for plans may be unable to read the record.
+        if !is_forced && self.store.read().await.is_ok_and(|record| self.standing(&record) == Standing::Older) {
+            output::note(&format!("Only -force makes these changes: {KEEPS_NEWER}."));
+        }
         let code = reconcile::reconcile(self.client.clone(), self.jobs).await?;
         let differences = self.objects()?.compare().await?;
         differences.iter().for_each(Difference::print);

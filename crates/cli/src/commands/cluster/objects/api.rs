@@ -125,7 +125,17 @@ async fn find_volume(client: &ApiClient, declared: &HostVolume, host: &str) -> R
 pub(super) fn references(object: &Object) -> Vec<ObjectKey> {
     match object {
         Object::Role(role) => role.policies.iter().map(|link| ObjectKey::global(Kind::Policy, &link.name)).collect(),
-        Object::BindingRule(rule) => vec![ObjectKey::global(Kind::AuthMethod, &rule.auth_method)],
+        Object::BindingRule(rule) => {
+            let kind = [("role", Kind::Role), ("policy", Kind::Policy)].into_iter().find(|(name, _)| rule.bind_type == *name);
+            // A name with a placeholder is known only at a login.
+            let bound = kind.filter(|_| !rule.bind_name.contains("${")).map(|(_, kind)| ObjectKey::global(kind, &rule.bind_name));
+            [ObjectKey::global(Kind::AuthMethod, &rule.auth_method)].into_iter().chain(bound).collect()
+        }
+        Object::Namespace(namespace) => vec![ObjectKey::global(Kind::NodePool, namespace.default_pool())],
+        Object::Policy(policy) => {
+            let attached = policy.job_acl.iter().filter_map(|attachment| attachment.get("Namespace")?.as_str());
+            attached.map(|name| ObjectKey::global(Kind::Namespace, name)).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -155,13 +165,15 @@ pub(super) async fn write(client: &ApiClient, object: &Object, secret: &str, id:
             return Ok(client.call(endpoint::CreateAclRole, &[], &AclRole { id: id.to_owned(), ..role.clone() }).await?.value.id);
         }
         Object::AuthMethod(method) => {
+            let mut method = method.clone();
+            secret.clone_into(&mut method.config.client_secret);
             // The servers allow one default. The caller has checked that the old one is the owner's.
             if let Some(old) = default_method(client).await?.filter(|old| method.is_default && *old != method.name) {
+                // The old one stays the default if the servers refuse the new one.
+                client.call(endpoint::CreateAuthMethod, &[], &AuthMethod { is_default: false, ..AuthMethod::clone(&method) }).await?;
                 let old = client.call(endpoint::ReadAuthMethod(old), &[], &()).await?.value;
                 client.call(endpoint::CreateAuthMethod, &[], &AuthMethod { is_default: false, ..old }).await?;
             }
-            let mut method = method.clone();
-            secret.clone_into(&mut method.config.client_secret);
             client.call(endpoint::CreateAuthMethod, &[], &method).await?;
         }
         Object::BindingRule(rule) => {

@@ -221,6 +221,8 @@ impl Objects {
             for other in api::references(&entry.object).iter().filter(|other| !self.entries.contains_key(other)) {
                 if is_pruned(other) {
                     refuse(format!("the {other} is no longer declared: declare it"));
+                } else if matches!(other.kind, Kind::NodePool | Kind::Namespace) {
+                    // A node creates its pool when it joins, and a named app its namespace.
                 } else if api::find(&self.client, other, None, "", "").await?.stored == Stored::Absent {
                     refuse(format!("the {other} does not exist: declare it"));
                 }
