@@ -162,7 +162,7 @@ pub fn variable_use(state: &State, (job, group): (&Job, &TaskGroup), variable: &
 }
 
 /// The keys that a job's `secret` blocks use, by variable. Paths that only the node can compute are missed.
-pub(crate) fn used_keys(job: &Job, state: &State) -> BTreeMap<VariableKey, BTreeSet<String>> {
+pub fn used_keys(job: &Job, state: &State) -> BTreeMap<VariableKey, BTreeSet<String>> {
     let mut used: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (group, task) in job.task_groups.iter().flat_map(|group| group.tasks.iter().map(move |task| (group, task))) {
         let check = TaskCheck { job, group, task, state, variables: VariableAccess::default() };

@@ -14,6 +14,26 @@ wire! {
         "IngressNodes" ingress_nodes: Vec<String>,
         /// Each has only its name, pool, status, eligibility, attributes, networks and reserved resources.
         "Nodes" nodes: Vec<Node>,
+        /// The names of the nodes, in the order in which the new data of the request's `app` should try them.
+        "Preferred" preferred: Vec<String>,
+        /// The memory that no allocation has reserved, by node name.
+        "FreeMemoryMB" free_memory_mb: std::collections::BTreeMap<String, i64>,
+        /// The node that a running release of `app` has chosen; empty if there is none.
+        "Planned" planned: String,
+    }
+
+    /// What the deletion of an app or a stage deletes, and what it keeps.
+    #[non_exhaustive]
+    pub struct AppContents {
+        "Jobs" jobs: Vec<JobId>,
+        /// The names of the volumes that are deleted.
+        "Volumes" volumes: Vec<String>,
+        /// Those that belong to a node, or that others use too.
+        "SharedVolumes" shared_volumes: Vec<String>,
+        /// Those of both lists that have backups, which stay.
+        "SavedVolumes" saved_volumes: Vec<String>,
+        /// The paths of the variables that the caller may list.
+        "Variables" variables: Vec<String>,
     }
 
     /// How the caller's repository relates to the source of an app.
@@ -54,6 +74,8 @@ wire! {
         /// Of the volumes in use that have a backup, the one that has gone longest without.
         "LastBackupTime" last_backup_time: Timestamp,
         "Jobs" jobs: Vec<AppJob>,
+        /// The jobs with host names that a person has stopped, although the latest release has them.
+        "StoppedSites" stopped_sites: Vec<JobId>,
         "Volumes" volumes: Vec<AppVolume>,
     }
 
@@ -67,6 +89,8 @@ wire! {
         /// The instances that run and pass their checks.
         "Up" up: u64,
         "Wanted" wanted: u64,
+        /// It also tells a job that is starting from one that is down, and gives the reason.
+        "Verdict" verdict: floe_model::health::Verdict,
     }
 
     /// A volume that a job of the app has written.

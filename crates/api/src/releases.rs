@@ -46,5 +46,14 @@ wire! {
         "Warnings" warnings: Vec<String>,
         /// In a plan or a dry run, what each submitted job would change once its turn has come.
         "Plans" plans: std::collections::BTreeMap<String, JobPlanResponse>,
+        /// In a plan, whether the servers would carry out what `upgrade`, `from` and `create_volumes` ask for. Earlier ones ignore those.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "RunsSteps" runs_steps: bool,
+        /// In a review, the variables that the jobs' `secret` blocks name and that do not exist, with the keys that they use.
+        #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+        "MissingVariables" missing_variables: std::collections::BTreeMap<String, Vec<String>>,
+        /// In a plan, the existing volumes that the jobs write. The release lists the new ones.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Volumes" volumes: Vec<floe_model::volume_operation::VolumeRef>,
     }
 }

@@ -38,6 +38,9 @@ wire! {
         "Stop" stop: bool,
         "IsPack" is_pack: bool,
         "Status" status: JobStatus,
+        /// Whether a service or system job works; earlier servers leave it out.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Verdict" verdict: Option<floe_model::health::Verdict>,
     }
 
     /// The status of an allocation.

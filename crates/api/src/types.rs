@@ -545,6 +545,14 @@ pub struct PartHealth {
     pub message: String,
 }
 
+impl AllocationListStub {
+    /// What a list tells about the allocation's health.
+    pub fn instance(&self) -> floe_model::health::Instance<'_> {
+        let deployment = (!self.deployment_id.is_empty()).then_some(self.deployment_status.as_ref());
+        floe_model::health::Instance::new(self.client_status, &self.task_states, &self.checks, deployment)
+    }
+}
+
 impl From<&Allocation> for AllocationListStub {
     fn from(a: &Allocation) -> Self {
         AllocationListStub {

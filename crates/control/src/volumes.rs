@@ -1,14 +1,19 @@
 //! The leader's decisions about volume backups, restores and moves.
 
+pub mod backup;
 pub mod facts;
+pub mod fetch;
 pub mod operation;
 #[cfg(test)]
 mod operation_tests;
 pub mod presets;
+pub mod restore;
 pub mod retention;
 pub mod schedule;
 pub mod scratch;
 pub mod scratch_job;
+pub mod select;
+pub mod sets;
 
 use floe_model::volume_operation::OperationPhase;
 

@@ -97,6 +97,8 @@ behaviours! {
     TmpfsOptions "tmpfs-options": Format since 16 => "A Compose `tmpfs` loses its `uid`, `gid` and `exec`.";
     CsiBackups "csi-backups": Format since 17 =>
         "CSI volumes have no backups, and `floe deploy -upgrade` dumps with the old image's tools.";
+    DataSteps "data-steps": Format since 17 =>
+        "The CLI carries out `deploy -upgrade`, `deploy -from` and deletions, so they end when it is killed, and each job places its volumes alone.";
     StageTokens "stage-tokens": Format since 17 =>
         "An app's token reaches every namespace whose name starts with `APP--`, and there are no tokens for previews.";
 
@@ -119,6 +121,8 @@ behaviours! {
         "A new service without `depends_on` starts before the migration in every release, not only until the app's first successful one.";
     OtherSourceKeys "other-source-keys": Cluster since 17 =>
         "A command in the directory of another repository only warns before it replaces or deletes a key of the app's variables, or the app's data.";
+    SplitVolumes "split-volumes": Cluster since 17 =>
+        "Outside named apps, no problem is raised for jobs that have separate copies of a `single-node-multi-writer` volume.";
 
     TaskDefaults "task-defaults": Job since 14 => "Tasks have floe's earlier defaults in place of those of Nomad and Docker.";
     PurgedRuns "purged-runs": Job since 16 => "Purging a periodic or parameterized job leaves its runs running.";

@@ -4,6 +4,7 @@ use crate::{
     EvalId, Job, JobId, JobKey, JobType, Namespace, Nanos, Timestamp,
     behaviour::Behaviour,
     change::spec_changed,
+    data_step::{DataAction, DataStatus, DataStep},
     dependency::{Condition, Dependency},
     job::JobSubmission,
     service::ingress::claimed_hostnames,
@@ -58,6 +59,12 @@ wire! {
         "Jobs" jobs: Vec<ReleaseJob>,
         /// The backups that are made before anything changes.
         "Backups" backups: Vec<ReleaseBackup>,
+        /// What it does to the app's data, in order.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Steps" steps: Vec<DataStep>,
+        /// The nodes that it has chosen for the app's new volumes.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "NewVolumes" new_volumes: Vec<VolumeRef>,
         /// Where ingress serves the app.
         "URLs" urls: Vec<String>,
         /// Whether the job specifications have been dropped, so that no rollback to this release is possible.
@@ -175,6 +182,22 @@ impl Release {
     pub fn drop_specs(&mut self) {
         self.submission = None;
         self.jobs.iter_mut().for_each(|job| job.spec = None);
+        self.steps.iter_mut().for_each(|step| (step.operation, step.jobs) = (None, Vec::new()));
+    }
+
+    /// The first step with this action.
+    pub fn step(&self, action: DataAction) -> Option<&DataStep> {
+        self.steps.iter().find(|step| step.action == action)
+    }
+
+    /// Whether the data is ready for the jobs.
+    pub fn is_prepared(&self) -> bool {
+        self.steps.iter().filter(|step| step.is_preparation()).all(DataStep::is_done)
+    }
+
+    /// Whether it has ended, and a volume that it made is still being deleted.
+    pub fn is_undoing(&self) -> bool {
+        self.steps.iter().any(|step| step.status == DataStatus::Undoing)
     }
 }
 

@@ -177,24 +177,8 @@ impl Allocation {
 
     /// The result of each check that counts towards health; `None` for a check that the client has not reported.
     fn health_check_results(&self, group: &TaskGroup) -> Vec<Option<bool>> {
-        if group.update.as_ref().and_then(|update| update.health_check).is_some_and(|kind| kind != HealthCheck::Checks) {
-            return Vec::new();
-        }
-        let group_owner = format!("group-{}", group.name);
-        let long_running = group.tasks.iter().filter(|task| task.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar));
-        let owners = long_running.map(|task| (task.name.as_str(), task.name.as_str(), &task.services));
-        let mut results = Vec::new();
-        for (task, owner, services) in owners.chain([("", group_owner.as_str(), &group.services)]) {
-            for mut service in services.iter().cloned() {
-                let values = self.service_values.get(task);
-                service.interpolate(|field| values.and_then(|values| values.get(field)).map_or(field, String::as_str).to_owned());
-                for (position, check) in service.checks.iter().enumerate().filter(|(_, check)| check.on_update != "ignore") {
-                    let min_status = if check.on_update == "ignore_warnings" { CheckStatus::Warning } else { CheckStatus::Passing };
-                    results.push(self.checks.get(&service.check_id(owner, position)).map(|state| state.status >= min_status));
-                }
-            }
-        }
-        results
+        let passes = |(id, worst): (String, CheckStatus)| self.checks.get(&id).map(|state| state.status >= worst);
+        crate::health::required_checks(group, &self.service_values).into_iter().map(passes).collect()
     }
 
     /// Whether only an operator sets the allocation's health.

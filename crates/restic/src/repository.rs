@@ -4,9 +4,9 @@ mod call;
 mod dumps;
 
 use crate::{
-    Progress, STAGING_PREFIX, VOLUME_ENTRY,
+    BackupState, Progress, STAGING_PREFIX, VOLUME_ENTRY, VolumeLabels,
     error::{Error, ErrorKind},
-    labels::{BackupState, INCOMPLETE_KEY, PRELIMINARY_TAG, VolumeLabels},
+    labels::{INCOMPLETE_KEY, PRELIMINARY_TAG},
     launch::View,
     location::{Settings, Store},
     process,
@@ -259,9 +259,10 @@ impl Repository {
         (labels, state): (&VolumeLabels, BackupState),
         progress: Progress<'_>,
     ) -> Result<Summary, Error> {
-        let mut tags = labels.tags();
+        let mut tags = crate::labels::tags_of(labels);
         tags.extend((state == BackupState::Preliminary).then(|| PRELIMINARY_TAG.to_owned()));
-        let view = View { source: path.to_owned(), is_writable: false, root: self.view_root(), directory: labels.directory() };
+        let view =
+            View { source: path.to_owned(), is_writable: false, root: self.view_root(), directory: crate::labels::directory_of(labels) };
         let mut call = Call { progress, view: Some(view), ..backup_call(&labels.node_name, &tags) };
         call.args.extend([format!("--exclude={STAGING_PREFIX}*").into(), VOLUME_ENTRY.into()]);
         let outcome = self.run(&call).await?;

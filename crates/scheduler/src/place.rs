@@ -232,11 +232,16 @@ impl<'a> Placer<'a> {
         if let Some(first) = binding_locations.first() {
             return self.place_with_data(request, first, &binding_locations);
         }
+        self.wait_for_fill(request, &location)?;
         if let Some(node) = self.node_of_shared_volume(request) {
             return self.place_beside(request, &node);
         }
         let mut stats = SearchStats::default();
-        let data_node = location.iter().map(|location| location.node).find(|node| !request.avoid.contains(node));
+        let data_node = location
+            .iter()
+            .map(|location| location.node)
+            .chain(self.planned_node(request, &location))
+            .find(|node| !request.avoid.contains(node));
         let mut ranked_nodes = self.rank_preferred(data_node.or(request.prefer.as_ref()), request, &mut stats);
         if ranked_nodes.is_empty() {
             ranked_nodes = match self.rules.get(request.group).and_then(|r| r.exhausted_since) {

@@ -3,12 +3,14 @@
 mod changes;
 mod renames;
 mod restart;
+mod room;
 mod target;
 mod writers;
 
 pub use changes::data_left_behind;
 pub(crate) use renames::expected_data;
 pub use restart::check_restart;
+pub use room::try_to_place;
 pub use target::check_target;
 pub use writers::second_writers;
 

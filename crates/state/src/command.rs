@@ -343,6 +343,7 @@ impl Command {
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
             Command::RegisterJob(r) if r.job.backs_up_csi_volumes() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
             Command::VolumeData(change) if change.needs_csi_backups() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
+            Command::Release(change) if change.has_data_steps() => floe_model::data_step::DATA_STEPS_SINCE,
             Command::App(_) => APPS_SINCE,
             Command::RegisterJob(r) if r.job.uses_database_features() => floe_model::backup_policy::DATABASES_SINCE,
             Command::RegisterJob(r) if r.job.uses_alarm_features() => floe_model::traffic::ALARMS_SINCE,

@@ -3,6 +3,8 @@
 use crate::{Command, State};
 use floe_model::{
     Job, JobId, Namespace,
+    data_step::DataStep,
+    data_volume::DataVolume,
     release::{Release, ReleaseStatus, StepStatus},
     volume_operation::VolumeRef,
 };
@@ -48,9 +50,22 @@ pub enum ReleaseStep {
     Remove(u64),
     /// Writes the app's source, data and broken releases.
     Describe(Box<crate::apps::App>),
+    /// Replaces the data step at this position.
+    Data(usize, Box<DataStep>),
+    /// Applies a command for the data step at this position. If it is refused, that step fails, or waits if its volume is busy.
+    Run(usize, Box<Command>),
+    /// Ends the release, and applies the command that deletes it. If that is refused, the release and its step at this position fail.
+    Forget(usize, Box<Command>),
 }
 
 impl ReleaseChange {
+    pub(crate) fn has_data_steps(&self) -> bool {
+        self.steps.iter().any(|step| match step {
+            ReleaseStep::Create(new) => !new.steps.is_empty() || !new.new_volumes.is_empty(),
+            step => matches!(step, ReleaseStep::Data(..) | ReleaseStep::Run(..) | ReleaseStep::Forget(..)),
+        })
+    }
+
     pub(crate) fn describes_app(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, ReleaseStep::Describe(_)))
     }
@@ -82,6 +97,13 @@ impl State {
     /// The release with this number.
     pub fn release(&self, namespace: &Namespace, app: &str, number: u64) -> Option<&Arc<Release>> {
         self.releases.get(&(namespace.clone(), app.to_owned(), number))
+    }
+
+    /// Where a running release wants a new volume of the namespace.
+    pub fn planned_volume(&self, namespace: &Namespace, volume: &DataVolume) -> Option<&VolumeRef> {
+        let later = self.releases.range((namespace.clone(), String::new(), 0)..).map(|(_, row)| row);
+        let running = later.take_while(|release| release.namespace == *namespace).filter(|release| release.is_running());
+        running.flat_map(|release| &release.new_volumes).find(|planned| planned.is_named_by(volume))
     }
 
     /// The releases of the apps that still have a job, or are about to get one.

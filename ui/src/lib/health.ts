@@ -23,6 +23,9 @@ export const STATES = {
 
 export type JobState = keyof typeof STATES;
 
+/** A job that is down is failing once the servers have confirmed its problem. */
+const BY_VERDICT = { up: "healthy", starting: "starting", degraded: "degraded", down: "degraded" } as const satisfies Record<string, JobState>;
+
 export interface JobRow {
   job: JobOverview;
   state: JobState;
@@ -89,7 +92,10 @@ function stateOf({ job, counts, desired, problems }: Omit<JobRow, "state">): Job
   if (problems.length) return "stuck";
   if (deployment?.IsActive) return "deploying";
   // The servers take a few seconds to confirm a problem.
-  if (counts.failed || counts.unhealthy || counts.unknown || deployment?.Status === "failed") return "degraded";
+  if (deployment?.Status === "failed") return "degraded";
+  if (job.Verdict) return BY_VERDICT[job.Verdict.Health];
+  // The servers of another region may be too old for a verdict.
+  if (counts.failed || counts.unhealthy || counts.unknown) return "degraded";
   return counts.running >= Math.max(desired, job.Type === "system" ? 1 : 0) ? "healthy" : "starting";
 }
 

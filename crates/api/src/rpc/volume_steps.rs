@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The node attribute that is `true` on nodes that run volume steps.
-pub const STEPS_ATTRIBUTE: &str = "volumes.operations";
+pub const STEPS_ATTRIBUTE: &str = floe_model::volume_backup::STEPS_ATTRIBUTE;
 /// The node attribute with the version of restic. It is set only if the node can back up and restore.
-pub const RESTIC_ATTRIBUTE: &str = "backup.restic.version";
+pub const RESTIC_ATTRIBUTE: &str = floe_model::volume_backup::RESTIC_ATTRIBUTE;
 /// The node attribute that says why the node cannot back up and restore.
-pub const BACKUP_PROBLEM_ATTRIBUTE: &str = "unique.backup.unavailable";
+pub const BACKUP_PROBLEM_ATTRIBUTE: &str = floe_model::volume_backup::BACKUP_PROBLEM_ATTRIBUTE;
 /// How long a node waits for a step to end before it responds with the progress, in milliseconds.
 pub const STEP_WAIT_MS: u64 = 1_000;
 

@@ -11,7 +11,7 @@ pub(super) use checks::checks;
 pub(super) use console::console;
 pub(super) use exec::{action, exec};
 pub(super) use fs::fs;
-pub(super) use logs::{CrashOutput, LiveOutput, Run, logs};
+pub(super) use logs::{CrashOutput, LiveOutput, Run, logs, own_error};
 
 use super::{connect::namespace_column, monitor, network_status, reasons, resolve, usage};
 use crate::{

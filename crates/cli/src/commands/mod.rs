@@ -50,6 +50,7 @@ mod rollout;
 mod scaling;
 mod scheduler_config;
 mod scope;
+mod scripts;
 mod server;
 mod service;
 mod source;

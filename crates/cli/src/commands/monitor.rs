@@ -11,6 +11,7 @@ use floe_model::{
     alloc::{TaskEvent, TaskPhase, event},
     crash_loop::{self, Observer, is_crash_loop},
     deployment::DeploymentStatus,
+    health::Asker,
     ids,
     phrase::Phrase,
     service::CheckStatus,
@@ -22,7 +23,7 @@ use std::{
 
 /// Maximum wait of each blocking query.
 pub(super) const QUERY_WAIT: Nanos = Nanos::from_secs(2);
-/// For how long after the start of its tasks a brief monitor expects checks to fail.
+/// For how long after the start of its tasks a brief monitor says nothing of the checks that it waits for.
 const START_TIME: Nanos = Nanos::from_secs(30);
 /// How many different outputs of a failing check are printed. The first is often from before the task listened.
 const MAX_CHECK_OUTPUTS: usize = 3;
@@ -64,24 +65,13 @@ pub(super) struct Monitor<'a> {
     pub(super) seen: Seen,
     /// Whether only the failures of allocations are printed, and a crash loop ends the wait.
     pub(super) is_brief: bool,
-    /// Whether a failing check is not printed while its tasks are starting.
-    pub(super) is_patient: bool,
     /// Put in front of reported lines.
     prefix: String,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(client: &'a ApiClient, job: &str, verbose: bool, progress: &'a mut Progress) -> Self {
-        Self {
-            client,
-            job: job.to_owned(),
-            verbose,
-            progress,
-            seen: Seen::default(),
-            is_brief: false,
-            is_patient: false,
-            prefix: String::new(),
-        }
+        Self { client, job: job.to_owned(), verbose, progress, seen: Seen::default(), is_brief: false, prefix: String::new() }
     }
 
     pub(super) fn with_prefix(self, prefix: String) -> Self {
@@ -339,7 +329,7 @@ impl<'a> Monitor<'a> {
             }
         }
         self.progress.waiting("waiting for allocations to start");
-        wanted.iter().all(|a| a.client_status != AllocClientStatus::Pending).then_some(Outcome::Success)
+        wanted.iter().all(|a| Asker::JobRun.accepts(a.instance().assess().condition)).then_some(Outcome::Success)
     }
 
     /// Prints an allocation's new events: placement, setup, task starts, failures and check results. Returns the tasks that have newly
@@ -389,23 +379,28 @@ impl<'a> Monitor<'a> {
             failures.clear();
             updates = vec![(true, format!("updated in place: allocation {id} ({}) on node {}", alloc.name, alloc.node_name))];
         }
-        let is_judged = alloc.deployment_status.as_ref().is_some_and(|status| status.healthy.is_some());
-        let is_starting = (self.is_brief || (self.is_patient && !is_judged))
-            && alloc.task_states.values().all(|task| task.started_at.plus(START_TIME).0 > output::now_nanos());
-        for (key, check) in alloc.checks.iter().filter(|(_, check)| !is_starting || check.status == CheckStatus::Passing) {
+        let is_starting = alloc.instance().assess().is_starting;
+        let is_early = self.is_brief && alloc.task_states.values().all(|task| task.started_at.plus(START_TIME).0 > output::now_nanos());
+        let mut awaited = Vec::new();
+        for (key, check) in alloc.checks.iter().filter(|(_, check)| !is_early || check.status == CheckStatus::Passing) {
             let passes = check.status == CheckStatus::Passing;
             // Skip checks that have no result yet: they are critical and have no output.
-            let (result, reason) =
-                (format!("check {key} {}", check.status), if passes { String::new() } else { format!(": {}", check.output) });
+            let (result, reason) = (
+                format!("check {key} {} {}", check.status, is_starting && !passes),
+                if passes { String::new() } else { format!(": {}", check.output) },
+            );
             let has_room = printed.iter().filter(|line| line.starts_with(&result)).count() < MAX_CHECK_OUTPUTS;
             if (passes || !check.output.is_empty()) && has_room && printed.insert(result + &reason) {
-                updates.push((passes, format!("{}: check {:?} of service {:?} in {id}{reason}", check.status, check.name, check.service)));
+                let text = format!("check {:?} of service {:?} in {id}{reason}", check.name, check.service);
+                // A slow start is no error.
+                if is_starting && !passes { awaited.push(text) } else { updates.push((passes, format!("{}: {text}", check.status))) }
             }
         }
         updates.retain(|(is_ok, _)| !is_ok || !self.is_brief);
         for (is_ok, message) in updates {
             self.report(is_ok, &message);
         }
+        awaited.iter().for_each(|text| self.progress.println(&format!("  {}starting: waiting for {text}", self.prefix)));
         failures
     }
 

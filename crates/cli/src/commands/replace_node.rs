@@ -15,6 +15,7 @@ use floe_model::{
     AllocClientStatus, Job, JobType, Nanos, Node, NodeId,
     app::{is_pin, pinned_node},
     data_volume::DataVolume,
+    health::Asker,
 };
 use std::{
     collections::BTreeSet,
@@ -154,7 +155,7 @@ async fn await_start(client: &ApiClient, job: &Job, dead: &NodeId) -> anyhow::Re
     let started = Instant::now();
     loop {
         let allocs = client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await?.value;
-        if allocs.iter().filter(|alloc| alloc.client_status == AllocClientStatus::Running && alloc.node_id != *dead).count()
+        if allocs.iter().filter(|alloc| Asker::NodeReplace.accepts(alloc.instance().assess().condition) && alloc.node_id != *dead).count()
             >= wanted as usize
         {
             return Ok(());

@@ -6,7 +6,12 @@ use crate::{
     compat, output,
 };
 use anyhow::{Context, bail, ensure};
-use floe_api::{ApiClient, ApiError, apps::NEEDS_CONSENT, releases::ReleaseRequest, route::endpoint};
+use floe_api::{
+    ApiClient, ApiError,
+    apps::NEEDS_CONSENT,
+    releases::{ReleaseRequest, ReleaseResponse},
+    route::endpoint,
+};
 use floe_model::{
     behaviour::Behaviour,
     stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
@@ -33,14 +38,36 @@ pub(super) fn needs_consent(error: &ApiError) -> bool {
 }
 
 /// Fails if the release would take something, or leave data behind. Its own plan reports any other error.
-async fn review(global: &Global, client: &ApiClient, request: &ReleaseRequest, query: &Query) -> anyhow::Result<()> {
+async fn review(global: &Global, client: &ApiClient, request: &ReleaseRequest, query: &Query) -> anyhow::Result<ReleaseResponse> {
     let mut query = query.clone();
     query.push(("review", "true".to_owned()));
     query.extend(global.stage.clone().map(|stage| ("stage", stage)));
     match client.call(endpoint::PlanRelease, &query, request).await {
         Err(error) if needs_consent(&error) => Err(error.into()),
-        _ => Ok(()),
+        reviewed => Ok(reviewed.map(|response| response.value).unwrap_or_default()),
     }
+}
+
+/// Warns once of each variable that the jobs would wait for, before their images are built. Returns the paths.
+pub(super) async fn name_missing_variables(global: &Global, client: &ApiClient, request: &ReleaseRequest, query: &Query) -> Vec<String> {
+    let mut tasks = request.jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
+    if tasks.all(|task| task.secrets.is_empty()) {
+        return Vec::new();
+    }
+    // The deploy's own review reports a refusal, once the jobs are complete.
+    let missing = review(global, client, request, query).await.unwrap_or_default().missing_variables;
+    let place = match &global.stage {
+        Some(stage) => format!(" -stage {stage}"),
+        None => client.namespace().map(|name| format!(" -namespace {name}")).unwrap_or_default(),
+    };
+    for (path, keys) in &missing {
+        let items: String = keys.iter().map(|key| format!(" {}=...", output::quote(key))).collect();
+        output::warning(&format!(
+            "the variable {path} does not exist, so tasks wait until you run: floe var set{place} {}{items}",
+            output::quote(path)
+        ));
+    }
+    missing.into_keys().collect()
 }
 
 /// Whether the stage of `client` exists. Fails for an ordinary namespace, which may hold production.

@@ -1,11 +1,16 @@
-//! `floe stage`. Each step can be repeated after an interruption.
+//! `floe stage`.
 
-use super::{app::Contents, client, release, rollout::confirm, scope};
+use super::{
+    app::{self, Subject},
+    client, release,
+    rollout::confirm,
+    scope, scripts,
+};
 use crate::{
     args::{Global, stage::StageCommand},
     output::{self, View},
 };
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use floe_api::{ApiClient, route::endpoint};
 use floe_model::{
     app::namespace_of,
@@ -32,18 +37,17 @@ async fn list(global: &Global) -> anyhow::Result<View> {
 }
 
 async fn remove(global: &Global, client: &ApiClient, name: &str, is_confirmed: bool) -> anyhow::Result<View> {
-    let contents = Contents::of_namespace(client).await?;
+    let subject = global.named_app.as_deref().map_or(Subject::Stage(name), Subject::App);
+    let contents = subject.contents(client).await?;
     output::line(format!("Removing stage {name:?} in {}", release::target(global, client)?));
-    contents.view().print();
+    app::doomed(&contents).print();
     ensure!(is_confirmed || confirm(&format!("Delete stage {name:?}?"))?, "cancelled");
     let namespace = client.call(endpoint::ReadNamespace(client.namespace().unwrap_or(name).to_owned()), &[], &()).await?.value;
-    if let Some(app) = &global.named_app {
-        contents.delete_with_app(client, app).await?;
-    } else {
-        // Writing the namespace needs the same permission as the last step, so a token without it removes nothing.
-        client.call(endpoint::PutNamespace, &[], &namespace).await.context("nothing was removed")?;
-        contents.delete(client).await?;
-        client.call(endpoint::DeleteNamespace(name.to_owned()), &[], &()).await.context("delete the emptied namespace")?;
+    match subject {
+        _ if subject.delete(client).await? => {}
+        Subject::App(app) => scripts::delete_app(client, app, false).await?,
+        Subject::Stage(_) => scripts::delete_stage(client, &namespace).await?,
     }
-    Ok(contents.remains(client, namespace.meta.contains_key(TEMPORARY_BACKUPS_KEY)).then(View::line(format!("Removed stage {name:?}"))))
+    Ok(app::remains(client, &contents, namespace.meta.contains_key(TEMPORARY_BACKUPS_KEY))
+        .then(View::line(format!("Removed stage {name:?}"))))
 }

@@ -59,7 +59,13 @@ impl Service<'_> {
         }
         let mut entries = Vec::new();
         for route in &self.outline.routes {
-            entries.extend(self.route(route, targets.iter().min().copied()));
+            let (lowest, highest) = (targets.iter().min().copied(), targets.iter().max().copied());
+            // Gitea exposes 22 beside its site's 3000.
+            if let Some(port) = lowest.filter(|_| route.port.is_none() && lowest != highest) {
+                let exposed = Vec::from_iter(std::collections::BTreeSet::from_iter(&targets).into_iter().map(u16::to_string)).join(", ");
+                self.out.note(&route.place, format!("the route goes to port {port}, the lowest of {exposed}; x-floe.port chooses another"));
+            }
+            entries.extend(self.route(route, lowest));
         }
         let listens = Block::new("check")
             .with("name", string("port"))

@@ -3,6 +3,7 @@
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobStatus,
     change::spec_changed,
+    health::{self, Assessment, Condition, Verdict},
     release::{Release, ReleaseStatus},
 };
 use floe_state::State;
@@ -10,29 +11,28 @@ use floe_state::State;
 /// The kinds of problem that a job's own version can cause.
 pub const BREAKING_PROBLEMS: [&str; 3] = ["crash-loop", "out-of-memory", "requests-failing"];
 
-/// How many instances of a job serve.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Instances {
-    /// Those that run and pass their checks.
-    pub up: u64,
-    /// Those that should. A batch job or a stopped one needs none, and a system job at least one.
-    pub wanted: u64,
-}
-
-/// Counts the job's instances.
-pub fn instances(state: &State, job: &Job) -> Instances {
+/// Whether a job works. A batch job or a stopped one wants no instance, and a system job at least one.
+pub fn verdict(state: &State, job: &Job) -> Verdict {
     // A Compose service may exit for good.
     let has_exited = job.status == JobStatus::Dead && state.current_allocs(job).any(|a| a.client_status == AllocClientStatus::Complete);
     if job.stop || job.job_type.is_batch() || has_exited {
-        return Instances::default();
+        return Verdict::default();
     }
-    // A task that keeps crashing runs for a moment after each restart.
-    let is_steady = |alloc: &Allocation| {
-        alloc.is_healthy() || alloc.deployment_id.is_empty() || alloc.task_states.unpack().values().all(|task| task.restarts == 0)
+    let key = job.key();
+    let is_current = |alloc: &Allocation| {
+        alloc.client_status == AllocClientStatus::Running || (!alloc.is_server_terminal() && alloc.next_allocation.is_empty())
     };
-    let up = state.allocs_of_job(&job.key()).filter(|alloc| alloc.up_since().is_some() && is_steady(alloc)).count() as u64;
+    let mut instances: Vec<_> = state.allocs_of_job(&key).filter(|alloc| is_current(alloc)).map(|alloc| alloc.assess()).collect();
     let counted: u64 = job.task_groups.iter().map(|group| u64::from(group.count())).sum();
-    Instances { up, wanted: if job.job_type.is_system() { up.max(counted.min(1)) } else { counted } }
+    let live = instances.iter().filter(|own| own.condition != Condition::Ended).count() as u64;
+    let wanted = if job.job_type.is_system() { live.max(counted.min(1)) } else { counted };
+    // An instance waits for the scheduler, or for the jobs that it depends on. One that lacks room is not starting.
+    let evals: Vec<_> = state.open_evals_of_job(&key).collect();
+    let is_rolling = state.latest_deployment(&key).is_some_and(|deployment| deployment.is_active());
+    if (is_rolling || instances.is_empty() && !evals.is_empty()) && evals.iter().all(|eval| eval.failed_tg_allocs.is_empty()) {
+        instances.extend((instances.len() as u64..wanted).map(|_| Assessment::unplaced()));
+    }
+    health::verdict(wanted, &instances)
 }
 
 /// Whether a successful release, which is the latest, has stopped working in a job that it changed.

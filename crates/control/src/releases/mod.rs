@@ -1,28 +1,32 @@
 //! Decides the steps of releases.
 //!
 //! ```text
-//! backups --> the jobs that migrations depend on --> migrations --> all other jobs, in one entry
+//! backups --> data steps --> the jobs that migrations depend on --> migrations --> all other jobs, in one entry --> last data steps
 //! ```
 //!
 //! A job is registered only when its turn has come, so a failed migration leaves nothing that waits to be started. Until the app has
 //! worked, a new service that needs no migration starts at once.
 
+pub mod data;
 mod history;
 mod order;
 mod outcome;
+pub mod placement;
 mod rollback;
 mod secrets;
 mod start;
 
+pub(crate) use data::waits_stopped_for;
 pub use history::{KEPT_RECORDS, KEPT_SPECS, rollback_target};
 pub use outcome::{START_DEADLINE, failed_before_migrating};
 pub use rollback::rollback;
 pub use secrets::{changed_secrets, keep_secrets};
 pub(crate) use start::without_limits;
-pub use start::{Deploy, begin, begin_reviewed, cancel, deploy, removal, retry, unrelated_running, urls};
+pub use start::{Deploy, begin, begin_reviewed, busy_reason, cancel, deploy, removal, retry, unrelated_running, urls};
 
 use floe_model::{
     Job, JobKey, JobStatus, Timestamp,
+    data_step::{DataStatus, DataStep},
     release::{Release, ReleaseJob, ReleaseStatus, StepStatus},
     volume_operation::{DataOperation, OperationKind, OperationStatus, VolumeRef},
 };
@@ -42,7 +46,7 @@ fn change(latest: &Release, steps: Vec<ReleaseStep>) -> ReleaseChange {
 /// The next steps of a running release; `None` while it waits.
 pub fn advance(state: &State, release: &Release, now: Timestamp) -> Option<ReleaseChange> {
     if release.modify_index < state.restored().index {
-        return Some(after_restore(release));
+        return Some(after_restore(state, release));
     }
     let mut steps = Vec::new();
     for backup in release.backups.iter().filter(|backup| backup.snapshot_id.is_empty()) {
@@ -54,20 +58,29 @@ pub fn advance(state: &State, release: &Release, now: Timestamp) -> Option<Relea
             Some(ended) => {
                 let error = crate::volumes::error_without_output(&ended.error, ended.failed_phase);
                 let status = if ended.status == OperationStatus::Failed { String::new() } else { format!("{} ", ended.status) };
-                return Some(fail_backup(release, volume, &format!("{status}{error}{}", ended.outage)));
+                return Some(fail_backup(state, release, volume, &format!("{status}{error}{}", ended.outage)));
             }
             None => {}
         }
     }
     steps.extend(release.jobs.iter().filter(|job| job.status.is_active()).flat_map(|job| outcome::observe(state, release, job, now)));
     steps.extend(release.jobs.iter().filter_map(|job| outcome::observe_waiting(state, release, job)));
+    if steps.is_empty() && order::is_backed_up(release) {
+        steps = data::progress(state, release, now);
+    }
+    if let Some(failed) = release.steps.iter().find(|step| step.status == DataStatus::Failed).filter(|_| steps.is_empty()) {
+        steps = end(state, release, ReleaseStatus::Failed, format!("failed to {}: {}", failed.purpose(), failed.description));
+    }
     if steps.is_empty() {
         steps = match release.jobs.iter().find(|job| job.status.is_failure()) {
             // Another migration is left to finish.
             Some(_) if running_migration(state, release).is_some() => Vec::new(),
             Some(failed) => fail(state, release, failed),
-            None if release.jobs.iter().all(|job| job.status.is_done()) && order::is_backed_up(release) => {
-                vec![ReleaseStep::End(ReleaseStatus::Successful, String::new())]
+            None if release.jobs.iter().all(|job| job.status.is_done())
+                && order::is_backed_up(release)
+                && release.steps.iter().all(DataStep::is_done) =>
+            {
+                end(state, release, ReleaseStatus::Successful, String::new())
             }
             None => order::due_steps(state, release),
         };
@@ -108,8 +121,8 @@ pub fn due_backup<'r>(state: &State, release: &'r Release) -> Option<&'r VolumeR
 }
 
 /// Ends a release whose backup failed, or cannot start.
-pub fn fail_backup(release: &Release, volume: &VolumeRef, reason: &str) -> ReleaseChange {
-    change(release, vec![ReleaseStep::End(ReleaseStatus::Failed, format!("no backup of {volume}: {}", reason.trim_end()))])
+pub fn fail_backup(state: &State, release: &Release, volume: &VolumeRef, reason: &str) -> ReleaseChange {
+    change(release, end(state, release, ReleaseStatus::Failed, format!("no backup of {volume}: {}", reason.trim_end())))
 }
 
 /// The first backup of the volume that began after the release.
@@ -124,8 +137,13 @@ fn running_migration<'r>(state: &State, release: &'r Release) -> Option<&'r Rele
     release.jobs.iter().find(|job| job.is_migration() && job.status.is_active() && is_placed(job))
 }
 
-/// Ends a release early. Its migrations are stopped, so that none starts later.
-fn end(release: &Release, status: ReleaseStatus, description: String) -> Vec<ReleaseStep> {
+/// Ends a release, and undoes the data steps that no job has built on.
+fn end(state: &State, release: &Release, status: ReleaseStatus, description: String) -> Vec<ReleaseStep> {
+    [data::unwind(state, release, status), end_jobs(release, status, description)].concat()
+}
+
+/// Ends a release. Its migrations are stopped, so that none starts later.
+fn end_jobs(release: &Release, status: ReleaseStatus, description: String) -> Vec<ReleaseStep> {
     let migrations = release.jobs.iter().filter(|job| job.is_migration() && job.status.is_active());
     let stops = migrations.flat_map(|job| {
         [ReleaseStep::Stop(job.id.clone()), ReleaseStep::Progress(job.id.clone(), StepStatus::Failed, "it was stopped".to_owned())]
@@ -136,8 +154,10 @@ fn end(release: &Release, status: ReleaseStatus, description: String) -> Vec<Rel
 /// Fails the release. If `auto_revert` has taken a job back, the others follow.
 fn fail(state: &State, release: &Release, failed: &ReleaseJob) -> Vec<ReleaseStep> {
     let description = format!("{} {:?}: {}", if failed.is_migration() { "migration" } else { "job" }, failed.id, failed.description);
-    let mut steps = end(release, ReleaseStatus::Failed, description);
-    let is_reverted = release.restores == 0 && release.jobs.iter().any(|job| outcome::was_reverted(state, release, job));
+    let mut steps = end(state, release, ReleaseStatus::Failed, description);
+    // An undo of the data steps takes all jobs back by itself, and needs its release to stay the latest.
+    let is_undone = !release.steps.is_empty() && !data::has_taken_effect(release);
+    let is_reverted = release.restores == 0 && !is_undone && release.jobs.iter().any(|job| outcome::was_reverted(state, release, job));
     if let Some(target) = rollback_target(state, &release.namespace, &release.app).filter(|_| is_reverted) {
         let app = crate::apps::current(state, &state.app_or_new(&release.namespace, &release.app));
         steps.extend(start::create(state, rollback::automatic(state, release, target), app));
@@ -146,9 +166,9 @@ fn fail(state: &State, release: &Release, failed: &ReleaseJob) -> Vec<ReleaseSte
 }
 
 /// A snapshot does not tell what the release did after it was taken.
-fn after_restore(release: &Release) -> ReleaseChange {
+fn after_restore(state: &State, release: &Release) -> ReleaseChange {
     let reason = "a snapshot from the middle of the release was restored";
-    let mut steps = end(release, ReleaseStatus::Failed, reason.to_owned());
+    let mut steps = [data::abandon(state, release, reason), end_jobs(release, ReleaseStatus::Failed, reason.to_owned())].concat();
     let unfinished = release.jobs.iter().filter(|job| job.is_migration() && !job.status.is_done());
     steps.extend(unfinished.map(|job| ReleaseStep::Progress(job.id.clone(), StepStatus::Unknown, reason.to_owned())));
     change(release, steps)

@@ -3,6 +3,7 @@
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobId,
     behaviour::Behaviour,
+    data_step::DataAction,
     release::{Release, ReleaseAction, ReleaseJob, StepStatus},
     service::ingress::claimed_hostnames,
     stage::written_volumes,
@@ -16,12 +17,12 @@ pub(super) fn is_backed_up(release: &Release) -> bool {
 
 /// Stops and submits the waiting jobs whose turn has come.
 pub(super) fn due_steps(state: &State, release: &Release) -> Vec<ReleaseStep> {
-    if !is_backed_up(release) || release.jobs.iter().all(|job| job.status != StepStatus::Waiting) {
+    if !is_backed_up(release) || !release.is_prepared() || release.jobs.iter().all(|job| job.status != StepStatus::Waiting) {
         return Vec::new();
     }
     let order = Order { state, release, needs: release.jobs.iter().map(|job| (&job.id, needs(release, job))).collect() };
     let mut steps = Vec::new();
-    for job in release.jobs.iter().filter(|job| job.status == StepStatus::Waiting && order.is_due(job)) {
+    for job in release.jobs.iter().filter(|job| job.status == StepStatus::Waiting && order.is_due(job) && !order.awaits_old_database(job)) {
         let id = || job.id.clone();
         if job.action == ReleaseAction::Stop {
             steps.extend([ReleaseStep::Progress(id(), StepStatus::Complete, String::new()), ReleaseStep::Stop(id())]);
@@ -81,6 +82,9 @@ impl Order<'_> {
 
     fn is_due(&self, job: &ReleaseJob) -> bool {
         let unfinished = || self.release.jobs.iter().filter(|other| other.id != job.id && !other.status.is_done());
+        if self.is_upgraded_server(job) && !unfinished().any(|other| self.needs(job, other) && other.is_migration()) {
+            return true;
+        }
         if job.is_migration() {
             return !unfinished().any(|other| self.needs(job, other) && !self.needs(other, job));
         }
@@ -100,6 +104,21 @@ impl Order<'_> {
             (true, true) => !self.can_run_on_registered_jobs(migration),
             (_, waits) => is_prerequisite && !waits,
         })
+    }
+
+    /// Whether the job is the database server of an upgrade. Whatever runs before it would use the old volume, which has been dumped.
+    fn is_upgraded_server(&self, job: &ReleaseJob) -> bool {
+        let is_database = self.release.step(DataAction::StopWriters).is_some_and(|step| step.job_ids.contains(&job.id));
+        is_database && job.spec.as_ref().is_some_and(super::data::is_server)
+    }
+
+    /// Whether the job could still reach an upgrade's old database, although it states no dependency. Its writes would be lost.
+    fn awaits_old_database(&self, job: &ReleaseJob) -> bool {
+        let Some(step) = self.release.step(DataAction::StopWriters) else { return false };
+        let Some(database) = self.release.jobs.iter().find(|own| self.is_upgraded_server(own)) else { return false };
+        let is_leaving = database.submit_index > 0 || self.is_due(database);
+        let is_running = self.state.running_users(&step.volume.key()).any(|alloc| alloc.job_id == database.id);
+        database.id != job.id && !self.needs(database, job) && is_leaving && is_running
     }
 
     /// A first release may have a migration that waits for its database without `depends_on`. Once the app has worked, the database runs,

@@ -70,7 +70,7 @@ fn started_beside_migration(state: &State, release: &Release, own: &ReleaseJob) 
 pub(super) fn observe_waiting(state: &State, release: &Release, own: &ReleaseJob) -> Option<ReleaseStep> {
     let would_start = own.status == StepStatus::Waiting && !own.is_migration() && own.spec.as_ref().is_some_and(|spec| !spec.stop);
     let job = state.job(&release.job_key(&own.id)).filter(|_| would_start)?;
-    (job.stop && job.job_modify_index > release.create_index)
+    (job.stop && job.job_modify_index > release.create_index && !super::data::was_stopped_by(release, job))
         .then(|| ReleaseStep::Progress(own.id.clone(), Failed, "it was stopped".to_owned()))
 }
 

@@ -1,11 +1,12 @@
 //! Builds new releases, and decides whether one may take the place of the running one.
 
-use super::{change, end, history, order, outcome, running_migration};
+use super::{change, data, end, end_jobs, history, order, outcome, running_migration};
 use crate::apps::{self, migrations::is_due_again};
 use floe_model::{
     Job, JobId, JobStatus, Namespace,
     app::APPS_SINCE,
     change::{clear_server_fields, spec_changed},
+    data_step::DataStep,
     declared::owner_of,
     deployment::DeploymentStatus,
     release::{Release, ReleaseAction, ReleaseBackup, ReleaseJob, ReleaseStatus, StepStatus},
@@ -214,7 +215,7 @@ pub fn unrelated_running<'s>(state: &'s State, new: &Release) -> Option<&'s Rele
 /// Starts `new`, which supersedes the app's running release.
 ///
 /// # Errors
-/// While a migration of that release runs.
+/// While a migration or a data step of that release runs.
 pub fn begin(state: &State, new: Release) -> Result<ReleaseChange, String> {
     let app = apps::current(state, &state.app_or_new(&new.namespace, &new.app));
     begin_reviewed(state, new, app)
@@ -227,21 +228,41 @@ pub fn begin(state: &State, new: Release) -> Result<ReleaseChange, String> {
 pub fn begin_reviewed(state: &State, new: Release, mut app: App) -> Result<ReleaseChange, String> {
     let latest = state.latest_release(&new.namespace, &new.app);
     let mut started = change(latest.map_or(&new, |latest| latest), Vec::new());
+    let is_deletion = new.steps.iter().any(DataStep::is_deletion);
+    let replaces = |old: &Release| is_deletion || (new.is_removal() && !old.steps.iter().any(DataStep::is_deletion));
+    let busy = latest.filter(|latest| data::is_busy(state, latest));
+    if let Some(busy) = busy {
+        if !replaces(busy) {
+            return Err(busy_reason(busy));
+        }
+        started.steps = data::abandon(state, busy, "the app was removed");
+        app = data::returned_data(busy, app);
+    }
     if let Some(running) = latest.filter(|latest| latest.is_running()) {
         // A result that the leader has yet to act on must not be lost either.
         let unknown = || running.jobs.iter().find(|job| job.status == StepStatus::Unknown);
-        if let Some(migration) = running_migration(state, running).or_else(unknown) {
+        if let Some(migration) = running_migration(state, running).or_else(unknown).filter(|_| !is_deletion) {
             let (number, app, id) = (running.number, &running.app, &migration.id);
             return Err(format!(
                 "release {number} of app {app:?} is running its migration {id:?}: wait for it, or stop it with floe releases cancel"
             ));
         }
-        started.steps = end(running, ReleaseStatus::Superseded, format!("release {} took its place", new.number));
+        started.steps.extend(end_jobs(running, ReleaseStatus::Superseded, format!("release {} took its place", new.number)));
     }
     app.broken.retain(|number| state.release(&new.namespace, &new.app, *number).is_some());
     app.broken.extend(latest.filter(|latest| apps::health::has_broken(state, latest)).map(|latest| latest.number));
     started.steps.extend(create(state, new, app));
     Ok(started)
+}
+
+/// Why no release can follow one that [is busy](data::is_busy).
+pub fn busy_reason(busy: &Release) -> String {
+    let (number, app) = (busy.number, &busy.app);
+    if busy.is_running() {
+        format!("release {number} of app {app:?} is changing its data: wait for it, or stop it with floe releases cancel")
+    } else {
+        format!("release {number} of app {app:?} is still being undone")
+    }
 }
 
 /// Adds a release, and takes its first steps.
@@ -256,9 +277,9 @@ pub(super) fn create(state: &State, new: Release, app: App) -> Vec<ReleaseStep> 
     steps
 }
 
-/// Ends a running release: stops its migrations, and fails its deployments.
-pub fn cancel(release: &Release) -> ReleaseChange {
+/// Ends a running release: stops its migrations, fails its deployments, and undoes its data steps.
+pub fn cancel(state: &State, release: &Release) -> ReleaseChange {
     let rolling = release.jobs.iter().filter(|job| job.status.is_active() && !job.is_migration());
     let halts = rolling.map(|job| ReleaseStep::FailDeployment(job.id.clone(), "Failed because its release was cancelled".to_owned()));
-    change(release, halts.chain(end(release, ReleaseStatus::Cancelled, String::new())).collect())
+    change(release, halts.chain(end(state, release, ReleaseStatus::Cancelled, String::new())).collect())
 }

@@ -1,6 +1,9 @@
 //! What an operation's next step depends on, extracted from the state.
 
-use super::scratch::{self, ScratchState};
+use super::{
+    fetch::{self, Fetch},
+    scratch::{self, ScratchState},
+};
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, Nanos, NodeId, TaskGroup, Timestamp,
     alloc::TaskPhase,
@@ -81,6 +84,10 @@ pub enum Companion {
 pub struct Facts {
     /// Its scratch task.
     pub scratch: ScratchState,
+    /// For a move, whether the target has the images of the tasks.
+    pub fetch: Fetch,
+    /// Whether a release keeps an app stopped until it ends.
+    pub prolongs_stop: bool,
     /// Whether it is a drill whose capacity a job may need.
     pub is_in_the_way: bool,
     /// Whether an allocation on another node waits for its CSI volume.
@@ -148,6 +155,8 @@ impl Facts {
         Self {
             starts_users,
             scratch: ScratchState::of(state, operation),
+            fetch: fetch::of_move(state, operation),
+            prolongs_stop: crate::releases::waits_stopped_for(state, operation),
             is_in_the_way: scratch::is_in_the_way(state, operation),
             blocks_csi_volume: state.awaits_csi_volume(operation),
             meets_migration: !operation.dump.is_empty() && crate::apps::migrations::is_migrating(state, &operation.volume),

@@ -18,6 +18,7 @@
 
 use super::{
     facts::{Companion, Facts, Presence, Resumption, worked_on},
+    fetch::{FETCH_TIMEOUT, Fetch},
     scratch::ScratchState,
 };
 use floe_model::{
@@ -25,7 +26,10 @@ use floe_model::{
     backup_policy::Consistency,
     volume_operation::{DataOperation, OperationKind as Kind, OperationPhase as Phase},
 };
-use floe_state::volume_operations::{Advance, HoldAction};
+use floe_state::{
+    Command,
+    volume_operations::{Advance, HoldAction},
+};
 
 /// How long an operation waits for a node that does not respond.
 pub const NODE_TIMEOUT: Nanos = Nanos::from_mins(2);
@@ -45,6 +49,12 @@ pub const REPLICA_TIMEOUT: Nanos = Nanos::from_secs(30);
 const PLACEMENT_TIMEOUT: Nanos = Nanos::from_secs(30);
 /// How long it may take to start, which includes its pull, or to stop.
 const SCRATCH_TIMEOUT: Nanos = Nanos::from_mins(15);
+/// How long the final pass of a backup may save nothing, while its tasks are stopped.
+pub const BACKUP_STALL_TIMEOUT: Nanos = Nanos::from_secs(30);
+/// The same for a move, which also verifies and flushes its copy.
+const MOVE_STALL_TIMEOUT: Nanos = Nanos::from_mins(2);
+/// The same for a copy or a queue for which a release keeps its app stopped.
+pub const RELEASE_STALL_TIMEOUT: Nanos = Nanos::from_mins(10);
 /// How often a failing undo or cleanup is tried.
 pub const CLEANUP_ATTEMPTS: u32 = 3;
 const RESUMING: &str = "waiting for the tasks to run again";
@@ -64,6 +74,8 @@ pub enum Action {
     StartScratch,
     /// Stops it.
     StopScratch,
+    /// Starts or stops fetch jobs.
+    Fetch(Vec<Command>),
     /// Cancels the operation.
     Cancel,
     /// Starts or polls a step on the node of [`worked_on`].
@@ -132,17 +144,27 @@ pub struct Run {
     /// The start time of the awaited tasks, and when this leader first saw them up.
     up: Option<(Timestamp, Nanos)>,
     failures: u32,
+    /// The bytes that the node has last reported for the current phase, and since when.
+    progress: ((u64, u64), Nanos),
     /// Whether the node has been told to give up its mount of a CSI volume.
     has_released: bool,
 }
 
 impl Run {
+    /// Records the bytes that a running step has done, and has found to do.
+    pub fn record_progress(&mut self, bytes: (u64, u64), now: Nanos) {
+        if self.progress.0 != bytes {
+            self.progress = (bytes, now);
+        }
+    }
+
     /// Decides the next action, given the response to the previous one. `now` is monotonic.
     pub fn step(&mut self, op: &DataOperation, facts: &Facts, response: Option<Response>, now: Nanos) -> Action {
         let (since, response) = match self.phase {
             Some((phase, since)) if phase == (op.phase, op.hold_time) => (since, response),
             _ => {
                 (self.phase, self.failures) = (Some(((op.phase, op.hold_time), now)), 0);
+                self.progress = ((0, 0), now);
                 (now, None)
             }
         };
@@ -183,7 +205,11 @@ impl Run {
         if matches!(response, Some(Response::Running | Response::Done(_))) {
             self.silent_since = None;
         }
+        let stall = stall_timeout(op, facts).filter(|timeout| now.0 - self.progress.1.0 >= timeout.0);
         match response {
+            Some(Response::Running) if let Some(timeout) = stall => {
+                fail(op, format!("it made no progress for {timeout}, while tasks were stopped"))
+            }
             None | Some(Response::Running) => work(op, facts, Nanos(now.0 - since.0)),
             Some(Response::Done(results)) => finish(op, facts, results),
             Some(Response::Failed(error)) => {
@@ -224,6 +250,29 @@ impl Run {
                 ..change(op, next_phase(op))
             }),
         }
+    }
+}
+
+/// How long the current phase may copy nothing, if tasks are down meanwhile. A repository that stops answering would otherwise keep them
+/// down until restic gives up. Opening a large repository reports no progress, so the time of the whole first pass is always allowed.
+fn stall_timeout(op: &DataOperation, facts: &Facts) -> Option<Nanos> {
+    let first_pass = op.hold_time.since(op.start_time).min(RELEASE_STALL_TIMEOUT);
+    match (op.phase, op.kind) {
+        (Phase::Copy | Phase::FinalCopy, Kind::Backup) if facts.prolongs_stop => Some(RELEASE_STALL_TIMEOUT),
+        (Phase::FinalCopy, Kind::Backup) if !op.stopped.is_empty() => Some(BACKUP_STALL_TIMEOUT.max(first_pass)),
+        (Phase::FinalCopy, Kind::Move) if !op.stopped.is_empty() => Some(MOVE_STALL_TIMEOUT.max(first_pass)),
+        _ => None,
+    }
+}
+
+/// What a move does for the target's images. It waits for them only once its first copy is made.
+fn fetch(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Option<Action> {
+    match &facts.fetch {
+        Fetch::Failed(reason) => Some(fail(op, reason.clone())),
+        Fetch::Due(commands) => Some(Action::Fetch(commands.clone())),
+        Fetch::Running if op.phase == Phase::Stop && elapsed < FETCH_TIMEOUT => Some(Action::Wait("fetching the images".to_owned())),
+        Fetch::Running if op.phase == Phase::Stop => Some(fail(op, format!("the images were not fetched within {FETCH_TIMEOUT}"))),
+        Fetch::Running | Fetch::Done => None,
     }
 }
 
@@ -304,6 +353,9 @@ fn propose(advance: Advance) -> Action {
 
 /// The work of the current phase, which began `elapsed` ago.
 fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
+    if let Some(action) = fetch(op, facts, elapsed) {
+        return action;
+    }
     let lacks_target = op.creates_target && worked_on(op).id.is_empty();
     match (op.phase, op.kind) {
         (Phase::Prepare, _) if facts.awaits_migration => Action::Wait("waiting for a migration".to_owned()),

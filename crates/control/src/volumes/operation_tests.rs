@@ -3,6 +3,7 @@
 
 use super::{
     facts::{Companion, Facts, MAX_COPIES, MAX_SFTP_CONNECTIONS, Presence, Resumption, awaits_set, is_queued},
+    fetch::Fetch,
     operation::{Action, Response, Results, Run, Step},
     scratch::ScratchState,
 };
@@ -71,6 +72,7 @@ fn run(mut op: DataOperation, mut inject: impl FnMut(&mut DataOperation, &mut Fa
                 continue;
             }
             Action::Wait(_) => continue,
+            Action::Fetch(_) => ("fetch".to_owned(), Results::default()),
             Action::CreateTarget => ("create".to_owned(), Results { volume: "new".into(), ..Results::default() }),
             Action::DeleteTarget => ("delete".to_owned(), Results::default()),
             Action::OpenRepository => ("open".to_owned(), Results::default()),
@@ -320,4 +322,37 @@ fn a_dump_fails_during_a_migration_and_a_drill_gives_way() {
     let drill = DataOperation { kind: OperationKind::Drill, phase: Phase::Load, warning: "told".to_owned(), ..DataOperation::default() };
     assert_eq!(next(&drill, Facts::default()), Action::StartScratch);
     assert_eq!(next(&drill, Facts { is_in_the_way: true, ..Facts::default() }), Action::Cancel);
+}
+
+#[test]
+fn a_move_stops_nothing_until_its_target_has_the_images() {
+    let mut polls = 0;
+    let (_, op) = run(transfer(OperationKind::Move, "b"), |op, facts| {
+        polls += 1;
+        assert!(polls > 50 || op.hold_time.is_never());
+        facts.fetch = if polls <= 50 { Fetch::Running } else { Fetch::Done };
+        None
+    });
+    assert!(op.is_committed);
+    let (_, op) = run(transfer(OperationKind::Move, "b"), |op, facts| {
+        facts.fetch = if op.phase == Phase::Stop { Fetch::Failed("no such image".to_owned()) } else { Fetch::Done };
+        None
+    });
+    assert_eq!((op.error.as_str(), op.hold_time.is_never()), ("no such image", true));
+}
+
+#[test]
+fn a_final_pass_ends_when_it_makes_no_progress() {
+    let op = DataOperation { phase: Phase::FinalCopy, hold_time: Timestamp(1), stopped: vec!["db".into()], ..backup(Consistency::Stop) };
+    // The seconds of the first pass, the last second with progress, and the second of the failure.
+    for (first_pass, last_progress, expected) in [(0, 0, 30), (0, 100, 130), (200, 0, 200)] {
+        let op = DataOperation { hold_time: Timestamp(1).plus(Nanos::from_secs(first_pass)), start_time: Timestamp(1), ..op.clone() };
+        let mut run = Run::default();
+        let end = (0..1_000).find(|second| {
+            let now = Nanos::from_secs(*second);
+            run.record_progress((second.min(&last_progress).unsigned_abs(), 0), now);
+            matches!(run.step(&op, &Facts::default(), Some(Response::Running), now), Action::Advance(advance) if advance.to == Phase::Undo)
+        });
+        assert_eq!(end, Some(expected));
+    }
 }

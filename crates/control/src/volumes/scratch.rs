@@ -71,8 +71,11 @@ pub(super) fn is_in_the_way(state: &State, operation: &DataOperation) -> bool {
     })
 }
 
-/// Whether a console can be removed. A scratch job has no lease, and ends with its operation.
+/// Whether a console can be removed. A scratch job or a fetch job has no lease, and ends with its operation.
 pub fn has_expired(state: &State, console: &Job, now: Timestamp) -> bool {
+    if let Some(owner) = super::fetch::owner_of(console) {
+        return !super::fetch::is_needed(state, console, owner);
+    }
     let Some(id) = console.scratch_operation() else { return console.lease_end() < now };
     let has_logs =
         |operation: &DataOperation| console.stop && operation.status == OperationStatus::Failed && now < operation.end_time.plus(LOG_TIME);

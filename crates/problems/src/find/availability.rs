@@ -8,9 +8,9 @@ use crate::{
     text::{job_command, one_line},
 };
 use floe_model::{
-    AllocClientStatus, Allocation, Job, Nanos, Task, TaskGroup, TaskState, Timestamp,
+    AllocClientStatus, Allocation, Job, Nanos, TaskGroup, Timestamp,
     alloc::{TaskPhase, event},
-    container::compose::has_finished,
+    health::{Asker, Condition},
     phrase::Phrase,
     problem::Severity,
     service::{CheckState, CheckStatus},
@@ -24,24 +24,18 @@ const DEFAULT_START_TIME: Nanos = Nanos::from_mins(5);
 /// Missing instances are usually replaced within this time.
 const DEGRADED_GRACE: Nanos = Nanos::from_mins(5);
 
-/// Whether a Compose service has finished its work. One with a route has visitors, who still need it.
-fn is_done(group: &TaskGroup, task: &Task, state: &TaskState) -> bool {
-    has_finished(task, state) && group.services.iter().chain(&task.services).all(|service| service.hostnames.is_empty())
+/// The condition of an allocation that is meant to run.
+fn condition(state: &State, alloc: &Allocation) -> Condition {
+    if alloc.is_server_terminal() && !state.awaits_successor(alloc) { Condition::Ended } else { alloc.assess().condition }
 }
 
 /// Whether the allocation is meant to run, and all its main tasks do.
 fn is_running(state: &State, alloc: &Allocation) -> bool {
-    let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
-    let mut main_tasks = group.into_iter().flat_map(|group| &group.tasks).filter(|task| task.lifecycle.is_none());
-    if alloc.client_status != AllocClientStatus::Running || (alloc.is_server_terminal() && !state.awaits_successor(alloc)) {
-        return false;
-    }
-    let states = alloc.task_states.unpack();
-    main_tasks.all(|task| {
-        states
-            .get(&task.name)
-            .is_some_and(|state| state.state == TaskPhase::Running || group.is_some_and(|group| is_done(group, task, state)))
-    })
+    condition(state, alloc) < Condition::TaskDown
+}
+
+fn is_passing(state: &State, alloc: &Allocation) -> bool {
+    Asker::Traffic.accepts(condition(state, alloc))
 }
 
 pub(super) fn failing_check(alloc: &Allocation) -> Option<&CheckState> {
@@ -90,10 +84,11 @@ impl<'a> GroupHealth<'a> {
     fn of(state: &State, group: &'a TaskGroup, allocs: &[&'a Allocation]) -> Self {
         let mut health = Self { group, live: Vec::new(), has_allocs: false, running: 0, passing: 0 };
         for alloc in allocs.iter().filter(|alloc| alloc.task_group == group.name) {
-            let is_running = is_running(state, alloc);
+            let condition = condition(state, alloc);
+            let is_running = condition < Condition::TaskDown;
             health.has_allocs = true;
             health.running += usize::from(is_running);
-            health.passing += usize::from(is_running && failing_check(alloc).is_none());
+            health.passing += usize::from(Asker::Traffic.accepts(condition));
             health.live.extend((is_running || !alloc.is_terminal()).then_some(*alloc));
         }
         health
@@ -105,7 +100,7 @@ impl<'a> GroupHealth<'a> {
 
     /// Whether requested restarts account for all the instances that do not pass.
     fn lacks_only_restarting(&self, state: &State, job: &Job, now: Timestamp) -> bool {
-        let failing = self.live.iter().filter(|alloc| !is_running(state, alloc) || failing_check(alloc).is_some());
+        let failing = self.live.iter().filter(|alloc| !is_passing(state, alloc));
         self.passing + failing.filter(|alloc| is_restarting(self.group, alloc, now)).count() >= self.desired(job)
     }
 
@@ -135,7 +130,7 @@ pub(super) fn lacking<'a>(state: &State, job: &'a Job, allocs: &[&'a Allocation]
 
 /// Whether none of the job's groups has a passing instance.
 pub(super) fn is_down(state: &State, job: &Job) -> bool {
-    !state.allocs_of_job(&job.key()).any(|alloc| is_running(state, alloc) && failing_check(alloc).is_none())
+    !state.allocs_of_job(&job.key()).any(|alloc| is_passing(state, alloc))
 }
 
 /// `is_explained` says that another problem of the job gives the reason for missing instances.
@@ -254,7 +249,7 @@ pub(super) fn check_text(output: &str) -> String {
 
 /// Names the node that is down or drained, if one of the job's missing instances ran there.
 pub(super) fn blame_node(state: &State, job: &Job, mut finding: Finding) -> Finding {
-    let missing = latest_allocs(state, job).into_iter().filter(|alloc| !is_running(state, alloc) || failing_check(alloc).is_some());
+    let missing = latest_allocs(state, job).into_iter().filter(|alloc| !is_passing(state, alloc));
     let displaced = |alloc: &Allocation| {
         let previous = state.alloc(&alloc.previous_allocation).filter(|_| !alloc.is_healthy()).map(|previous| &previous.node_id);
         [Some(&alloc.node_id), previous].into_iter().flatten().filter_map(|id| state.node(id)).find(|node| is_out_of_service(node))

@@ -1,10 +1,12 @@
-//! Tasks whose backed-up volume is not where their image keeps its data, and sites whose instances see different files.
+//! Tasks whose backed-up volume is not where their image keeps its data, and instances or jobs that see different files in one volume.
 
 use crate::{Finding, Kind, finding::Object, text::job_command};
+use floe_control::releases::placement;
 use floe_model::{
     Job,
     behaviour::Behaviour,
     data_volume::{DataVolume, Mobility},
+    ids::short,
     phrase::Phrase,
     problem::Severity,
     service::requirements::group_services,
@@ -17,7 +19,43 @@ pub(super) fn check(state: &State) -> Vec<Finding> {
     let is_checked = |job: &Job| !state.keeps_old(Behaviour::BypassedVolumes) || state.named_app(&job.namespace).is_some();
     let backed_up = state.jobs_that_write_volumes().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some()));
     let bypassed = backed_up.filter(|job| is_checked(job)).filter_map(|job| check_job(state, job));
-    bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect()
+    let mut found: Vec<_> = bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect();
+    for finding in split_between_jobs(state) {
+        if found.iter().all(|other| other.problem.id != finding.problem.id) {
+            found.push(finding);
+        }
+    }
+    found
+}
+
+/// The jobs of an app that declare one shared volume, and have separate copies of it.
+fn split_between_jobs(state: &State) -> Vec<Finding> {
+    let mut apps = BTreeMap::<_, Vec<&Job>>::new();
+    for job in
+        state.jobs_that_write_volumes().filter(|job| !state.keeps_old(Behaviour::SplitVolumes) || state.named_app(&job.namespace).is_some())
+    {
+        let app = state.named_app(&job.namespace).map(|app| app.name.as_str()).or(job.app());
+        app.into_iter().for_each(|app| apps.entry((&job.namespace, app)).or_default().push(job));
+    }
+    let splits = apps.values().flat_map(|jobs| placement::splits(state, jobs)).filter(|split| split.is_shared);
+    let finding = |split: placement::Split| {
+        let (job, placement::Split { first, other, .. }) = (state.job(&split.other.job_key())?, &split);
+        let summary = format!("Jobs {:?} and {:?} have separate copies of volume {:?}", first.job_id, other.job_id, first.volume_name);
+        let next = format!(
+            "Copy the files of {:?} from node {} to node {}. The command then gives up its copy, and starts it beside the other job.",
+            other.job_id, other.node_name, first.node_name
+        );
+        let mut command = format!("floe volume claim delete -namespace {} {}", job.namespace, short(&other.id));
+        if state.alloc(&other.alloc_id).is_some_and(|alloc| !alloc.is_terminal()) {
+            command += &format!(" && floe alloc stop -namespace {} {}", job.namespace, other.alloc_id.short());
+        }
+        let cause = format!(
+            "They are on the nodes {} and {}, so a file that one job stores is missing in the other.",
+            first.node_name, other.node_name
+        );
+        Some(Finding::new(Object::job(job), Kind::VolumeSplit, Severity::Warning, &summary).cause(cause).next(&next, command))
+    };
+    splits.filter_map(finding).collect()
 }
 
 /// A site of a named app that writes one named volume on several nodes.

@@ -14,7 +14,7 @@ const DUMP_ENTRY: &str = "dump";
 impl Repository {
     /// Saves what `pipe` delivers. It counts as a backup only after [`Self::confirm_dump`].
     pub async fn save_dump(&self, pipe: OwnedFd, labels: &VolumeLabels, progress: Progress<'_>) -> Result<Summary, Error> {
-        let mut call = Call { progress, stdin: Some(pipe), ..backup_call(&labels.node_name, &labels.tags()) };
+        let mut call = Call { progress, stdin: Some(pipe), ..backup_call(&labels.node_name, &crate::labels::tags_of(labels)) };
         call.args.extend(["--stdin".into(), format!("--stdin-filename={DUMP_ENTRY}").into()]);
         // restic takes its lock before it reads, so a second attempt gets the whole input.
         self.run(&call).await?.summary()

@@ -7,9 +7,10 @@ use floe_model::{
     data_volume::{DataVolume, shared_volumes},
     ids::short,
     phrase::Phrase,
-    volume_operation::HoldReason,
+    volume_operation::{DataOperation, HoldReason, OperationKind},
 };
 use floe_state::{host_volumes::PendingAlloc, volume_claims::DataLocation};
+use std::sync::Arc;
 
 impl<'a> Placer<'a> {
     pub(super) fn data_locations(&self, request: &PlacementRequest) -> Vec<DataLocation<'a>> {
@@ -29,6 +30,32 @@ impl<'a> Placer<'a> {
         let mut stats = SearchStats { evaluated: self.candidates.len as u64, ..SearchStats::default() };
         stats.alloc_filtered.insert(reason.into(), stats.evaluated);
         Err(Box::new(self.metric(request.group, stats)))
+    }
+
+    /// Fails while a restore fills a volume that is new to the allocation. Any other node would give it an empty one.
+    pub(super) fn wait_for_fill(&mut self, request: &PlacementRequest, known: &[DataLocation<'_>]) -> Result<(), Box<AllocationMetric>> {
+        let is_filling = |op: &&Arc<DataOperation>| op.kind == OperationKind::Restore && !op.is_committed && !op.is_in_place();
+        let new = self.new_volumes(request, known);
+        let mut targets =
+            self.view.running_data_operations().take_while(|_| !new.is_empty()).filter(is_filling).filter_map(|op| op.target.as_ref());
+        let Some(target) = targets.find(|at| at.namespace == self.job.namespace && new.iter().any(|volume| at.is_named_by(volume))) else {
+            return Ok(());
+        };
+        let mut stats = SearchStats { evaluated: self.candidates.len as u64, ..SearchStats::default() };
+        stats.alloc_filtered.insert(format!("missing {target} (a restore is filling it)").into(), stats.evaluated);
+        Err(Box::new(self.metric(request.group, stats)))
+    }
+
+    /// The node that a running release has chosen for a volume that is new to the allocation.
+    pub(super) fn planned_node(&self, request: &PlacementRequest, known: &[DataLocation<'_>]) -> Option<&'a NodeId> {
+        let (view, new) = (self.view, self.new_volumes(request, known));
+        new.iter().find_map(|volume| view.planned_volume(&self.job.namespace, volume)).map(|planned| &planned.node_id)
+    }
+
+    fn new_volumes(&self, request: &PlacementRequest, known: &[DataLocation<'_>]) -> Vec<DataVolume> {
+        let mut all = self.rules.get(request.group).map(|rules| DataVolume::all(self.job, rules.spec, &request.name)).unwrap_or_default();
+        all.retain(|volume| known.iter().all(|data| data.volume != *volume));
+        all
     }
 
     /// Whether a hold keeps `request` off `node` for now. A moved source stays held, so nothing waits for it.

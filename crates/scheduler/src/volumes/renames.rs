@@ -62,10 +62,16 @@ fn existing_copy<'a>(view: &'a State, pending: PendingAlloc<'_>, volume: &DataVo
     if volume.mobility(pending.group) != Mobility::Pinned {
         return None;
     }
-    let mut claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim));
+    let mut claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim)).peekable();
     let first = claims.next()?;
-    if first.job_id.is_empty() && view.node(&first.node_id).is_some() && claims.next().is_none() {
+    if first.job_id.is_empty() && view.node(&first.node_id).is_some() && claims.peek().is_none() {
         return Some(first);
+    }
+    // The release has chosen one node for all of its jobs, and the volume is there by now.
+    if let Some(planned) = view.planned_volume(&job.namespace, volume).filter(|_| pending.group.count() == 1)
+        && let Some(claim) = std::iter::once(first).chain(claims).find(|claim| claim.node_id == planned.node_id)
+    {
+        return Some(claim);
     }
     let app = job.app()?;
     if view.keeps_old(Behaviour::VolumeOfApp) && view.named_app(&job.namespace).is_none() {

@@ -1,6 +1,8 @@
 //! Releases, with the real state, scheduler and leader logic.
 
 mod apps;
+mod data;
+mod placement;
 mod review;
 
 use crate::{
@@ -299,7 +301,7 @@ fn migration_of_a_failed_release_is_not_repeated_until_a_rollback() {
     let mut w = released(&["1"]);
     deploy(&mut w, "2").unwrap();
     migrate(&mut w, Complete);
-    w.run(releases::cancel(&latest(&w)).into());
+    w.run(releases::cancel(&w.state, &latest(&w)).into());
     assert_eq!(releases::retry(&w.state, &latest(&w)).job("migrate").unwrap().status, StepStatus::Skipped);
     assert!(w.state.has_abandoned_change(w.state.job(&key("web")).unwrap()));
     deploy(&mut w, "2").unwrap();
@@ -476,7 +478,7 @@ fn a_redacted_snapshot_has_no_secret_of_a_backup_block_a_route_or_a_failed_backu
     let backups = vec![floe_model::release::ReleaseBackup::default()];
     let next = Release { backups, ..releases::deploy(&w.state, &request(app("2"))).unwrap() };
     begin(&mut w, next).unwrap();
-    w.run(releases::fail_backup(&latest(&w), &Default::default(), "bad row: s3cret").into());
+    w.run(releases::fail_backup(&w.state, &latest(&w), &Default::default(), "bad row: s3cret").into());
 
     let redacted = w.state.redacted().unwrap();
     let has_secret = [&w.state, &redacted].map(|state| {
@@ -513,7 +515,7 @@ proptest! {
                 5 => migrate(&mut w, Failed),
                 6..=8 => report(&mut w, action != 8),
                 9 => drop(roll_back(&mut w)),
-                10 if latest(&w).is_running() => drop(w.run(releases::cancel(&latest(&w)).into())),
+                10 if latest(&w).is_running() => drop(w.run(releases::cancel(&w.state, &latest(&w)).into())),
                 _ => {
                     nodes += 1;
                     w.add_node(crate::support::node(nodes));

@@ -17,6 +17,7 @@ mod keyring;
 mod multiregion;
 mod problems;
 mod region_links;
+mod release_errands;
 mod releases;
 mod replication;
 mod repository_comparison;
@@ -75,6 +76,7 @@ impl Server {
         one(term, |_| replication::Replication::default());
         one(term, |_| multiregion::Rollouts::default());
         one(term, |_| releases::Releases);
+        each(term, release_errands::Errands::apps, release_errands::Errands::new);
         one(term, |_| consoles::Consoles);
         one(term, |_| problems::Checker::default());
         one(term, |_| problems::probe::Probe);

@@ -44,7 +44,7 @@ async fn advance(server: &Server, state: &State, release: &Release) -> Result<()
     let policy =
         state.known_volume(&volume.key()).and_then(|known| known.policy).filter(|policy| policy.job.namespace == release.namespace);
     match start_backup(server, backup_of(volume, policy.as_ref())).await? {
-        Some(obstacle) => server.propose(releases::fail_backup(release, volume, &obstacle).into()).await.map(drop),
+        Some(obstacle) => server.propose(releases::fail_backup(state, release, volume, &obstacle).into()).await.map(drop),
         None => Ok(()),
     }
 }

@@ -114,6 +114,14 @@ impl Driver {
             Action::StopScratch => {
                 self.write(Command::DeregisterJob { key: scratch::key(op)?, purge: false, no_shutdown_delay: true }).await
             }
+            Action::Fetch(commands) => {
+                for command in commands {
+                    if let Some(failure) = self.write(command).await {
+                        return Some(failure);
+                    }
+                }
+                None
+            }
             Action::Cancel => self.write(Command::VolumeData(Box::new(DataChange::Cancel { id: op.id.clone() }))).await,
             Action::OpenRepository => {
                 let server = &self.server.clone();
@@ -173,11 +181,12 @@ impl Driver {
         opened.map_or_else(Response::Failed, |()| Response::Done(Results::default()))
     }
 
-    async fn call(&self, state: &State, op: &DataOperation, step: Step) -> Response {
+    async fn call(&mut self, state: &State, op: &DataOperation, step: Step) -> Response {
         let volume = worked_on(op);
         let Some(node) = state.node(&volume.node_id) else { return Response::Unreachable("it is not in the cluster".to_owned()) };
         match steps::poll(&*self.env, node, &op.id, volume, node_step(&self.server, op, step)).await {
             Ok(StepStatus::Running(p)) => {
+                self.run.record_progress((p.bytes_done, p.bytes_total), Nanos::from_std(self.started.elapsed()));
                 let progress =
                     (p.bytes_done > 0 || p.bytes_total > 0).then_some(VolumeProgress { bytes: p.bytes_done, total_bytes: p.bytes_total });
                 self.report(op, Activity { waiting: String::new(), progress });

@@ -84,6 +84,7 @@ fn overview(state: &State, JobRow { job, children, .. }: &JobRow) -> JobOverview
         stop: job.stop,
         is_pack: job.meta.contains_key("pack.name"),
         status: job.status,
+        verdict: (!job.job_type.is_batch()).then(|| floe_control::apps::health::verdict(state, job)),
     }
 }
 

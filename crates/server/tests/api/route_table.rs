@@ -36,7 +36,7 @@ async fn every_route_requires_exactly_its_declared_permission() {
                 let needs_plugin = matches!(spec.name, "CsiSnapshots" | "DeleteCsiSnapshot");
                 let rules = if needs_plugin { rules + "\nplugin { policy = \"read\" }" } else { rules };
                 // An app is deleted together with its jobs.
-                let rules = if spec.name == "DeleteApp" { rules.replace('[', "[\"purge-job\", ") } else { rules };
+                let rules = if spec.name.starts_with("DeleteApp") { rules.replace('[', "[\"purge-job\", ") } else { rules };
                 // A dump is for those who could restore it and read it with a job.
                 let rules = if spec.name == "VolumeDump" { rules.replace('[', "[\"submit-job\", ") } else { rules };
                 callers.push((namespace, world.token_with(namespace, &rules).await, namespace == "default"));

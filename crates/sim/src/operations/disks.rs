@@ -16,7 +16,7 @@ use floe_model::{
     volume_operation::{VolumeKind, VolumeRef},
 };
 use floe_restic::VolumeLabels;
-use std::{rc::Rc, time::Duration};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 /// How long a step that copies data takes. Running tasks write meanwhile.
@@ -37,7 +37,7 @@ pub(super) struct Data {
 #[derive(Default)]
 pub(super) struct Disk {
     pub(super) record: DataRecord,
-    content: u64,
+    pub(super) content: u64,
     /// A restore's download, and the content that it replaced, each with the ID of the operation.
     staged: Option<(String, u64)>,
     replaced: Option<(String, u64)>,
@@ -68,8 +68,8 @@ fn ends_operation(step: &VolumeStep) -> bool {
 
 impl World {
     /// A task writes to a volume, and acknowledges that.
-    pub(super) fn write_to(&self, node: &Machine, name: &str) {
-        let (mut data, mut disks) = (self.site.data.borrow_mut(), node.disks.borrow_mut());
+    pub(super) fn write_to(&self, data: &RefCell<Data>, node: &Machine, name: &str) {
+        let (mut data, mut disks) = (data.borrow_mut(), node.disks.borrow_mut());
         let found = disks.get(name).map(|disk| disk.content);
         let Some(disk) = disks.get_mut(name).filter(|_| found == Some(data.acknowledged) || found == data.restoring) else {
             let text = format!("a task on {} continues from write {found:?}, but {} was acknowledged", node.id, data.acknowledged);
@@ -169,9 +169,10 @@ impl World {
             VolumeStep::CopyLive | VolumeStep::CopyFinal => disk.content = self.read_source(operation)?,
             VolumeStep::Undo => disk.content = take(&mut disk.replaced).unwrap_or(disk.content),
             VolumeStep::Finish | VolumeStep::Keep => drop(take(&mut disk.replaced)),
-            VolumeStep::StageDrill { .. } | VolumeStep::Load { .. } | VolumeStep::Reclaim { .. } | VolumeStep::Probe(_) => {
+            VolumeStep::StageDrill { .. } | VolumeStep::Reclaim { .. } | VolumeStep::Probe(_) => {
                 return Err("not simulated".to_owned());
             }
+            VolumeStep::Load { .. } if disk.staged.is_none() => return Err("no dump was staged".to_owned()),
             VolumeStep::Delete => disk.content = 0,
             VolumeStep::Mark(order) => {
                 if order.action != MarkAction::Retire {
@@ -181,7 +182,7 @@ impl World {
                 (disk.record.successor, disk.record.last_order) = (order.successor.clone(), order.id.clone());
                 node.has_changed.set(true);
             }
-            VolumeStep::Measure | VolumeStep::Command(_) | VolumeStep::Snapshot => {}
+            VolumeStep::Load { .. } | VolumeStep::Measure | VolumeStep::Command(_) | VolumeStep::Snapshot => {}
         }
         Ok(result)
     }

@@ -8,8 +8,10 @@
 //! | `services` | the CSI provider, the machine provider, the repository and the receiver |
 //! | `operator` | requests each operation, and checks how it ends |
 //! | `release` | deploys and rolls back an app, and watches its migration |
+//! | `data_steps` | upgrades a database, and makes and deletes a stage |
 //! | `steps` | records the steps of an operation, and disturbs one |
 
+mod data_steps;
 mod disks;
 mod environment;
 mod node;
@@ -42,6 +44,8 @@ use tokio::time::{Instant, sleep};
 /// How long the operator waits for anything. It exceeds the product's timeouts for tasks and for unanswered requests.
 const PATIENCE: Duration = Duration::from_secs(400);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a node acts, and a task writes.
+const TICK: Duration = Duration::from_millis(200);
 /// The nodes of the default pool.
 const NODES: [&str; 2] = ["a", "b"];
 /// The autoscaled pool, and its one permanent node.
@@ -86,6 +90,10 @@ pub(crate) struct Site {
     nodes: RefCell<BTreeMap<NodeId, Rc<node::Machine>>>,
     migrations: RefCell<release::Migrations>,
     data: RefCell<disks::Data>,
+    /// The same for the database that is upgraded.
+    store: RefCell<disks::Data>,
+    /// The content with which the stage must start.
+    staged: std::cell::Cell<u64>,
     services: RefCell<services::Services>,
     pub(crate) steps: RefCell<steps::Steps>,
     /// The CAs that each agent has taken over.
@@ -96,11 +104,19 @@ pub(crate) struct Site {
 impl World {
     /// Runs operations side by side while faults are injected.
     pub(crate) async fn run_operations(self: &Rc<Self>) {
-        use Operation::{Backup, CaRotation, Csi, Drain, DynamicVolume, KeyRotation, Machines, Move, NodeLoss, Release, Restore};
+        use Operation::{
+            Backup, CaRotation, Csi, Drain, DynamicVolume, KeyRotation, Machines, Move, NodeLoss, Release, Restore, Stage, Upgrade,
+        };
         self.prepare(&Operation::ALL).await;
         self.site.steps.borrow_mut().is_active = true;
-        let lanes: [&[Operation]; 5] =
-            [&[Backup, Restore, Move], &[Csi, Drain, NodeLoss], &[Machines], &[DynamicVolume, CaRotation, KeyRotation], &[Release]];
+        let lanes: [&[Operation]; 6] = [
+            &[Backup, Restore, Move],
+            &[Csi, Drain, NodeLoss],
+            &[Machines],
+            &[DynamicVolume, CaRotation, KeyRotation],
+            &[Release],
+            &[Upgrade, Stage],
+        ];
         let lanes = lanes.map(|choices| {
             let world = Rc::clone(self);
             Rc::clone(&self.executor).run_as(Owner::WORLD, async move {

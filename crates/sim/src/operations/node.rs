@@ -1,7 +1,7 @@
 //! A node with volumes and a CSI plugin. Its tasks keep writing while it is cut off.
 
 use super::{
-    NODES,
+    NODES, TICK,
     disks::{Disk, StartedStep},
     operator::{CSI, DATA, csi_key},
     release::{MIGRATION, VERSION_KEY},
@@ -11,9 +11,12 @@ use floe_api::rpc::{CsiAnswer, RESTIC_ATTRIBUTE, Report, STEPS_ATTRIBUTE};
 use floe_model::{
     AllocClientStatus as Status, AllocId, Allocation, Node, NodeId, Timestamp,
     alloc::{AllocUpdate, TaskPhase, TaskState},
+    backup_policy::DATABASES_ATTRIBUTE,
+    console::CONSOLE_ATTRIBUTE,
     container::requirements::EXTENDED_CONFIG,
     csi::{CsiControllerInfo, CsiInfo, CsiNodeInfo},
-    node::HostVolumeInfo,
+    host_volume::{MKDIR, plugin_attribute},
+    node::{DriverInfo, HostVolumeInfo},
     volume_mark::REPORTED_ATTRIBUTE,
     volume_operation::{PAUSE_ATTRIBUTE, PAUSED_FOR},
 };
@@ -26,8 +29,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
-
-const TICK: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct Machine {
@@ -46,6 +47,8 @@ struct Task {
     job: String,
     /// The version of a released job.
     version: Option<String>,
+    /// The host volumes that it mounts.
+    volumes: Vec<String>,
     status: Status,
     pause: String,
     started: Timestamp,
@@ -57,13 +60,22 @@ impl Machine {
         self.tasks.borrow().values().any(|task| task.job == job && task.status == Status::Running && task.pause.is_empty())
     }
 
+    /// The volumes of the job's running tasks.
+    pub(super) fn volumes_of(&self, job: &str) -> Vec<String> {
+        let tasks = self.tasks.borrow();
+        tasks.values().filter(|task| task.job == job && task.status == Status::Running).flat_map(|task| task.volumes.clone()).collect()
+    }
+
     fn describe(&self) -> Node {
         let name = self.id.to_string();
         let mut node = Node { id: self.id.clone(), datacenter: name.clone(), name, node_pool: self.pool.clone(), ..crate::nodes::node(0) };
         // The allocations of the other nodes are stopped and replaced.
         let pauses = (self.id.as_str() == NODES[0]).then_some(PAUSE_ATTRIBUTE);
         let attributes = [EXTENDED_CONFIG, STEPS_ATTRIBUTE, RESTIC_ATTRIBUTE, REPORTED_ATTRIBUTE].into_iter().chain(pauses);
-        node.attributes.extend(attributes.map(|name| (name.to_owned(), "1".to_owned())));
+        let mkdir = plugin_attribute(MKDIR);
+        let attributes = attributes.chain([DATABASES_ATTRIBUTE, CONSOLE_ATTRIBUTE, &mkdir]);
+        node.drivers.insert("docker".to_owned(), DriverInfo { detected: true, healthy: true, ..DriverInfo::default() });
+        node.attributes.extend(attributes.map(|name| (name.to_owned(), if name == CONSOLE_ATTRIBUTE { "true" } else { "1" }.to_owned())));
         for (name, disk) in &*self.disks.borrow() {
             node.host_volumes
                 .insert(name.clone(), HostVolumeInfo { path: "/volume".to_owned(), read_only: false, id: disk.id().to_string() });
@@ -84,6 +96,9 @@ impl Machine {
         let task =
             tasks.entry(alloc.id.clone()).or_insert(Task { job: alloc.job_id.to_string(), status: Status::Pending, ..Task::default() });
         task.version = task.version.take().or_else(|| alloc.job.as_ref()?.meta.get(VERSION_KEY).cloned());
+        if let Some(group) = floe_model::disconnect::group_of(alloc) {
+            task.volumes = group.volumes.values().map(|request| request.source.clone()).collect();
+        }
         if alloc.is_terminal() {
             task.status = Status::Complete;
         }
@@ -129,7 +144,7 @@ impl World {
     pub(super) async fn run_writers(self: Rc<Self>) {
         loop {
             sleep(TICK).await;
-            self.site.nodes.borrow().values().filter(|node| node.runs(DATA)).for_each(|node| self.write_to(node, DATA));
+            self.site.nodes.borrow().values().filter(|node| node.runs(DATA)).for_each(|node| self.write_to(&self.site.data, node, DATA));
         }
     }
 
@@ -198,6 +213,7 @@ impl World {
                 _ => true,
             };
             if is_mounted {
+                self.on_mount(node, &task.volumes);
                 task.version.iter().for_each(|version| self.on_start(&task.job, version, &id));
                 node.tasks.borrow_mut().insert(id, Task { status: Status::Running, started: self.now(), is_reported: false, ..task });
             }

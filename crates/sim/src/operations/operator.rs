@@ -47,11 +47,15 @@ pub enum Operation {
     SnapshotRestore,
     /// Deploys two versions of an app with a migration, and rolls back.
     Release,
+    /// Takes an app's database to a new volume, with its site stopped.
+    Upgrade,
+    /// Deploys an app on a copy of a backup and an empty volume, and deletes it with both.
+    Stage,
 }
 
 impl Operation {
     /// Every operation.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Backup,
         Self::Restore,
         Self::Move,
@@ -64,6 +68,8 @@ impl Operation {
         Self::KeyRotation,
         Self::SnapshotRestore,
         Self::Release,
+        Self::Upgrade,
+        Self::Stage,
     ];
 
     /// The key under which a run counts its success.
@@ -81,6 +87,8 @@ impl Operation {
             Self::KeyRotation => "root key rotated",
             Self::SnapshotRestore => "snapshot restored",
             Self::Release => "app released",
+            Self::Upgrade => "database upgraded",
+            Self::Stage => "stage copied and deleted",
         }
     }
 }
@@ -141,13 +149,16 @@ impl World {
             self.boot(POOL, POOL, None);
         }
         self.until("the nodes have registered", |state| state.nodes().count() == self.site.nodes.borrow().len()).await;
-        if needs(&[Operation::Backup, Operation::Restore, Operation::Move, Operation::SnapshotRestore]) {
+        if needs(&[Operation::Backup, Operation::Restore, Operation::Move, Operation::SnapshotRestore, Operation::Stage]) {
             self.executor.spawn(Owner::WORLD, Rc::clone(self).run_writers());
             self.create_volume(NODES[0], DATA).await;
             self.command(job(DATA, "*")).await;
             self.next_write().await;
         }
-        if needs(&[Operation::Restore]) {
+        if needs(&[Operation::Upgrade]) {
+            self.prepare_shop().await;
+        }
+        if needs(&[Operation::Restore, Operation::Stage]) {
             self.retry("there is a backup", async || self.back_up_volume(Consistency::Live).await.then_some(())).await;
         }
         if needs(&[Operation::Csi, Operation::Drain, Operation::NodeLoss]) {
@@ -169,6 +180,8 @@ impl World {
             Operation::Restore => has_succeeded = self.restore_volume().await,
             Operation::Move => has_succeeded = self.move_volume().await,
             Operation::Release => has_succeeded = self.release_app().await,
+            Operation::Upgrade => has_succeeded = self.upgrade_database().await,
+            Operation::Stage => has_succeeded = self.copy_and_delete_stage().await,
             Operation::Csi => self.hand_over().await,
             Operation::Drain => self.drain().await,
             Operation::NodeLoss => self.lose_node().await,
@@ -186,17 +199,21 @@ impl World {
                 self.next_write().await;
             }
         }
-        let failure = if operation == Operation::Release { "release failed" } else { "volume operation failed" };
+        let failure = if matches!(operation, Operation::Release | Operation::Upgrade | Operation::Stage) {
+            "release failed"
+        } else {
+            "volume operation failed"
+        };
         let end = if has_succeeded { operation.success() } else { failure };
         self.trace.log(format_args!("{operation:?} ends: {end}"));
         self.trace.count(end);
     }
 
-    fn has_volume(&self, node: &str, name: &str) -> bool {
+    pub(super) fn has_volume(&self, node: &str, name: &str) -> bool {
         self.site.nodes.borrow().get(&NodeId::from(node)).is_some_and(|node| node.disks.borrow().contains_key(name))
     }
 
-    async fn create_volume(&self, node: &str, name: &str) {
+    pub(super) async fn create_volume(&self, node: &str, name: &str) {
         self.retry("a volume is created", async || {
             let id = volume_on(&self.committed(), node, name).map(|row| row.id.clone()).unwrap_or_default();
             let mut spec = HostVolume { id, namespace: namespace(), name: name.to_owned(), node_id: node.into(), ..HostVolume::default() };
@@ -207,7 +224,7 @@ impl World {
         self.require(self.has_volume(node, name), format_args!("{node} lacks the created volume {name}"));
     }
 
-    async fn delete_volume(&self, node: &str, name: &str) {
+    pub(super) async fn delete_volume(&self, node: &str, name: &str) {
         self.retry("a volume is deleted", async || {
             let Some(id) = volume_on(&self.committed(), node, name).map(|row| row.id.clone()) else { return Some(()) };
             self.ask(async move |server| simulation::delete_volume(&server, &Fakes, &id).await.ok()).await
@@ -232,9 +249,10 @@ impl World {
     async fn run_to_end(&self, operation: DataOperation) -> Vec<Arc<DataOperation>> {
         let index = self.committed().index();
         self.command(Command::VolumeData(Box::new(DataChange::start(vec![operation], true)))).await;
-        self.until("the volume operation ends", |state| state.running_data_operations().next().is_none()).await;
+        let is_own = |op: &&Arc<DataOperation>| op.target.as_ref().unwrap_or(&op.volume).name == DATA;
+        self.until("the volume operation ends", |state| state.running_data_operations().find(is_own).is_none()).await;
         self.next_write().await;
-        self.committed().data_operations().filter(|op| op.create_index > index).cloned().collect()
+        self.committed().data_operations().filter(is_own).filter(|op| op.create_index > index).cloned().collect()
     }
 
     async fn back_up_volume(&self, consistency: Consistency) -> bool {

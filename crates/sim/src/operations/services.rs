@@ -56,7 +56,7 @@ impl World {
 
     pub(super) fn save_snapshot(&self, content: u64, labels: &VolumeLabels) -> String {
         let id = format!("{:016x}", self.executor.next_u64()).repeat(4);
-        let entry = json!({ "id": id, "time": self.now(), "hostname": labels.node_name, "tags": labels.tags() });
+        let entry = json!({ "id": id, "time": self.now(), "hostname": labels.node_name, "tags": floe_restic::tags_of(labels) });
         self.site.services.borrow_mut().snapshots.insert(id.clone(), (content, entry));
         id
     }

@@ -57,6 +57,14 @@ fn simulated_move_survives_faults_around_its_commit() {
 }
 
 #[test]
+fn simulated_upgrade_survives_faults_in_its_load() {
+    let mut cases = Case::all(Operation::Upgrade);
+    cases.retain(|case| case.fault.as_ref().is_some_and(|(step, _)| step.name == "Load on a"));
+    assert_eq!(cases.len(), 4);
+    cases.iter().for_each(assert_survives);
+}
+
+#[test]
 fn simulated_operations_replay_exactly() {
     assert!(events(&replayed(1)).contains(Operation::Machines.success()));
 }
@@ -100,5 +108,7 @@ mod exhaustive {
         key_rotation: KeyRotation,
         snapshot_restore: SnapshotRestore,
         release: Release,
+        upgrade: Upgrade,
+        stage: Stage,
     }
 }

@@ -183,7 +183,10 @@ impl Writer<'_> {
         }
         self.state.cluster_version = version;
         if current < crate::volume_claims::DATA_CLAIMS && self.supports_data_claims() {
+            // The first claims include those of allocations that have ended, which later versions take for deleted.
+            self.state.cluster_version = version.min(floe_model::data_step::DATA_STEPS_SINCE - 1);
             self.reassign_volumes();
+            self.state.cluster_version = version;
         }
         self.state.keep_trusting_nodes_after_upgrade(current, self.now);
         self.state.record_origin(current);

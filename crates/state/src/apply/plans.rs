@@ -9,7 +9,11 @@ use crate::{
     volume_claims::DataLocation,
 };
 use floe_model::{
-    AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId, csi::CsiUse, deployment::DeploymentStatus,
+    AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId,
+    csi::CsiUse,
+    data_step::DATA_STEPS_SINCE,
+    data_volume::{DataVolume, shared_volumes},
+    deployment::DeploymentStatus,
     host_volume::used_by,
 };
 use std::{
@@ -100,7 +104,7 @@ impl Writer<'_> {
         if !job.is_none_or(|job| self.has_volumes(node, node_plan, job) && self.is_within_csi_limits(node, node_plan, job)) {
             return false;
         }
-        if node_plan.placements.iter().any(|placement| self.is_overtaken_by_hold(placement, job)) {
+        if node_plan.placements.iter().any(|placement| self.is_overtaken_by_hold(placement, job) || self.splits_volume(placement, job)) {
             return false;
         }
         let mut usage = self.state.usage_of_node(id).cloned().unwrap_or_default();
@@ -125,6 +129,26 @@ impl Writer<'_> {
                 Some(stored) => stored.is_stopped_by_hold(),
                 None => self.state.volume_statuses().next().is_some() && self.state.data_locations(pending).iter().any(has_moved_away),
             }
+    }
+
+    /// Whether a new allocation would make a second copy of a shared named volume. Two jobs that are scheduled at once do not see each
+    /// other's claim. The scheduler then tries again, and finds it.
+    fn splits_volume(&self, placement: &Allocation, job: Option<&Job>) -> bool {
+        let job = self.pinned_version(placement).or(job).filter(|_| self.state.cluster_version() >= DATA_STEPS_SINCE);
+        let Some((job, group)) = job.and_then(|job| Some((job, job.group(&placement.task_group)?))) else { return false };
+        let shared = shared_volumes(group);
+        if shared.is_empty() || self.state.alloc(&placement.id).is_some() {
+            return false;
+        }
+        let known = self.state.data_locations(PendingAlloc { job, group, name: &placement.name });
+        let is_elsewhere = |volume: &DataVolume| {
+            let claims =
+                || self.state.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim) && !claim.released);
+            claims().next().is_some() && claims().all(|claim| claim.node_id != placement.node_id)
+        };
+        let mut volumes =
+            DataVolume::all(job, group, &placement.name).into_iter().filter(|own| own.is_named && shared.contains(own.name.as_str()));
+        volumes.any(|volume| !known.iter().any(|data| data.volume == volume && !data.claim.released) && is_elsewhere(&volume))
     }
 
     /// Whether the host volumes of new allocations exist and can be shared with the allocations that stay on the node. Only dynamic host

@@ -2,14 +2,16 @@
 
 use super::writer::Writer;
 use crate::{
-    command::{Outcome, Refusal, RegisterJob},
+    command::{Command, Outcome, Refusal, RegisterJob},
     releases::{ReleaseChange, ReleaseStep},
+    volume_operations::DataRefusal,
 };
 use floe_model::{
     Job, JobId, JobStatus,
     change::spec_changed,
+    data_step::{DataStatus, DataStep},
     deployment::DeploymentStatus,
-    release::{JobRelease, Release, ReleaseJob, StepStatus},
+    release::{JobRelease, Release, ReleaseJob, ReleaseStatus, StepStatus},
 };
 
 impl Writer<'_> {
@@ -24,6 +26,8 @@ impl Writer<'_> {
             if let ReleaseStep::Create(new) = step {
                 let previous = latest.replace(Release { create_time: self.now, ..(**new).clone() });
                 previous.into_iter().for_each(|previous| self.put(previous));
+            } else if let ReleaseStep::Forget(position, command) = step {
+                latest = latest.and_then(|release| self.forget(release, *position, command));
             } else if let Some(release) = &mut latest {
                 self.release_step(release, step);
             }
@@ -38,7 +42,19 @@ impl Writer<'_> {
                 let submitted = self.submit_for_release(release, id, awaited);
                 fail_if_refused(release, id, submitted);
             }
-            ReleaseStep::Create(_) | ReleaseStep::Submit(..) => {}
+            ReleaseStep::Create(_) | ReleaseStep::Submit(..) | ReleaseStep::Forget(..) => {}
+            ReleaseStep::Data(position, new) => {
+                let Some(old) = release.steps.get_mut(*position) else { return };
+                let start_index =
+                    if old.status == DataStatus::Waiting && new.status == DataStatus::Running { self.index } else { old.start_index };
+                *old = DataStep::clone(new);
+                (old.start_index, old.modify_time) = (start_index, self.now);
+            }
+            ReleaseStep::Run(position, command) => {
+                if let Some(step) = release.steps.get_mut(*position) {
+                    self.run_for_step(step, command);
+                }
+            }
             ReleaseStep::Describe(app) => self.describe_app(app),
             ReleaseStep::Adopt(id) => self.join_release(release, id, &[]),
             ReleaseStep::Stop(id) => {
@@ -68,6 +84,33 @@ impl Writer<'_> {
             }
             ReleaseStep::Remove(number) => drop(self.remove::<Release>(&(release.namespace.clone(), release.app.clone(), *number))),
         }
+    }
+
+    fn run_for_step(&mut self, step: &mut DataStep, command: &Command) {
+        match self.run(command) {
+            Ok(Outcome::Id(id)) if matches!(command, Command::VolumeData(_)) => step.operation_id = id,
+            Ok(_) => {}
+            // A scheduled backup has started since the leader looked.
+            Err(Refusal::VolumeData(DataRefusal::Busy { .. })) if step.status == DataStatus::Running => step.status = DataStatus::Waiting,
+            // The operation has taken effect since then, so its undo deletes the volume.
+            Err(Refusal::VolumeData(DataRefusal::Stale(_))) if !step.operation_id.is_empty() => {}
+            Err(refusal) => *step = step.with_status(DataStatus::Failed, refusal.to_string()),
+        }
+    }
+
+    /// Returns the release if it stays. An app with a running release cannot be deleted.
+    fn forget(&mut self, mut release: Release, position: usize, command: &Command) -> Option<Release> {
+        let step = release.steps.get_mut(position);
+        if step.as_ref().is_none_or(|step| step.status == DataStatus::Failed) {
+            return Some(release);
+        }
+        (release.status, release.end_time) = (ReleaseStatus::Failed, self.now);
+        self.put(release.clone());
+        let refusal = self.run(command).err()?;
+        let step = release.steps.get_mut(position)?;
+        *step = step.with_status(DataStatus::Failed, refusal.to_string());
+        release.description = format!("failed to {}: {refusal}", step.purpose());
+        Some(release)
     }
 
     fn submit_for_release(&mut self, release: &mut Release, id: &JobId, awaited: &[JobId]) -> Result<(), Refusal> {

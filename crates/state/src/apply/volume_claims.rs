@@ -143,11 +143,18 @@ impl Writer<'_> {
         for alloc in self.state.allocs_of_node(id).cloned().collect::<Vec<_>>() {
             for volume in volumes_of(&alloc) {
                 let is_missing = self.state.volume_claims.get(&key_of(&alloc, &volume)).is_none_or(|c| c.node_id.is_empty() && !c.released);
-                if let Some(id) = claimable_volume_id(&node, &volume).filter(|_| is_missing && self.has_latest_data(&alloc)) {
+                if let Some(id) = claimable_volume_id(&node, &volume)
+                    .filter(|_| is_missing && self.has_latest_data(&alloc) && !self.was_deleted(&alloc, &volume))
+                {
                     self.write_claim(&alloc, &node, &volume, id, true);
                 }
             }
         }
+    }
+
+    /// Whether a missing claim is missing because the user has deleted the volume. The next deploy would otherwise make an empty one there.
+    fn was_deleted(&self, alloc: &Allocation, volume: &DataVolume) -> bool {
+        self.state.cluster_version() >= floe_model::data_step::DATA_STEPS_SINCE && volume.is_named && alloc.is_terminal()
     }
 
     fn is_sticky(&self, claim: &VolumeClaim) -> bool {

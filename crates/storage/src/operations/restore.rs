@@ -30,7 +30,7 @@ pub(super) async fn prepare(
         Some(restore) => restore,
         None => {
             let found = control.cancellable(async { repository.snapshot(snapshot).await.map_err(|error| error.to_string()) }).await?;
-            let labels = VolumeLabels::of(&found).ok_or_else(|| format!("snapshot {snapshot} is not a backup of a volume"))?;
+            let labels = floe_restic::labels_of(&found).ok_or_else(|| format!("snapshot {snapshot} is not a backup of a volume"))?;
             let (place, journal) = (place.clone(), journal.clone());
             blocking(move || begin(&place, &journal, found.id, labels, is_drill)).await?
         }

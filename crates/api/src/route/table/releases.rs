@@ -11,15 +11,17 @@ routes! {
     /// With `yield`, it is 412 while a release of the app's other jobs runs, which is otherwise superseded.
     /// It is 422 if the release would take from an app that `take_over` does not name, or leave the data of a volume that `leave` does not
     /// name (`NAMESPACE/*` names all). `repository` and `root` state the [source](../reference/apps.md#sources).
+    /// `upgrade`, `from` and `create_volumes` add [data steps](../reference/releases.md#data-steps), during which another release gets
+    /// 409, or with `yield` 412.
     StartRelease: Put "/v1/releases", Namespace(Cap::RegisterJob), Server,
-        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool repository root take_over:list leave:list")],
+        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool repository root take_over:list leave:list upgrade from create_volumes:bool ignore_errors:bool")],
         releases::deploy::start().await;
 
-    /// Preview a release. With `named`, it assumes that the named app has been created. `review` only looks for what gives a 422; its
-    /// `stage` need not exist.
+    /// Preview a release. With `named`, it assumes that the named app has been created. `review` only looks for what gives a 422, and
+    /// for missing variables; its `stage` need not exist.
     PlanRelease: Put "/v1/releases/plan", Namespace(Cap::PlanJob), Server,
         crate::releases::ReleaseRequest => crate::releases::ReleaseResponse,
-        [max_body(crate::MAX_JOB_BODY_BYTES), query("named:bool review:bool stage repository root take_over:list leave:list")],
+        [max_body(crate::MAX_JOB_BODY_BYTES), query("named:bool review:bool stage repository root take_over:list leave:list upgrade from create_volumes:bool ignore_errors:bool")],
         releases::deploy::plan().await;
 
     /// Read the release with this `number`, or the app's latest.
@@ -39,7 +41,7 @@ routes! {
     RetryRelease(app): Put "/v1/release/{app}/retry", Namespace(Cap::RegisterJob), Server,
         crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")], releases::retry(app).await;
 
-    /// End the running release: stop its migrations, and fail its deployments.
+    /// End the running release: stop its migrations, fail its deployments, and undo its data steps.
     CancelRelease(app): Put "/v1/release/{app}/cancel", Namespace(Cap::RegisterJob), Server,
         () => crate::releases::ReleaseResponse, [], releases::cancel(app).await;
 }

@@ -11,7 +11,7 @@ mod reader;
 mod requests;
 mod scope;
 
-pub(crate) use crashes::{CrashOutput, Run};
+pub(crate) use crashes::{CrashOutput, Run, own_error};
 pub(crate) use live::LiveOutput;
 pub(super) use reader::last_lines;
 

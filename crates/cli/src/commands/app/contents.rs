@@ -1,33 +1,21 @@
-//! What an app or a stage has, and its deletion. Each step can be repeated after an interruption.
+//! What an app or a stage has, and the release that deletes it.
 
 use crate::{
-    commands::{monitor::wait_until_stopped, project},
-    output::{Progress, View},
+    commands::{origin, release, scripts},
+    output::View,
 };
 use anyhow::Context;
-use floe_api::{
-    ApiClient, ApiError, Rows,
-    apps::AppStatus,
-    route::endpoint,
-    types::{VolumeLocation, VolumeOverview, VolumePurgeRequest, VolumeSelector},
-};
-use floe_model::{JobId, release::APP_VARIABLE_PREFIX, volume_operation::VolumeKind};
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use floe_api::{ApiClient, apps::AppContents, route::endpoint};
+use floe_model::JobId;
+use std::collections::BTreeSet;
 
-/// After this time, the deletion of a busy volume fails and names the operation.
-const OPERATION_WAIT: Duration = Duration::from_secs(600);
-
-pub(in crate::commands) struct Contents {
-    /// `None` for a whole namespace.
-    app: Option<String>,
-    pub(super) jobs: BTreeSet<JobId>,
-    pub(super) volumes: Vec<VolumeOverview>,
-    /// The volumes that belong to a node, or that others use too.
-    pub(super) shared: Vec<VolumeOverview>,
-    pub(super) variables: Vec<String>,
+/// What is listed or deleted.
+#[derive(Clone, Copy)]
+pub(in crate::commands) enum Subject<'a> {
+    /// An app, or a stage of a named one.
+    App(&'a str),
+    /// A stage of unnamed apps, with all of its namespace.
+    Stage(&'a str),
 }
 
 /// A line that lists `names`, if there are any.
@@ -36,130 +24,50 @@ pub(super) fn listing<'n>(title: &str, names: impl IntoIterator<Item = &'n str>)
     View::line(format!("{title}: {}", names.join(", "))).when(!names.is_empty())
 }
 
-pub(super) fn names(volumes: &[VolumeOverview]) -> impl Iterator<Item = &str> {
-    volumes.iter().map(|found| found.volume.name.as_str())
+pub(super) fn names(all: &[String]) -> impl Iterator<Item = &str> {
+    all.iter().map(String::as_str)
 }
 
-fn has_volume(app: &AppStatus, found: &VolumeOverview) -> bool {
-    let is_named = found.volume.kind == VolumeKind::Named.as_str();
-    app.volumes.iter().any(|own| own.name == found.volume.name && own.is_named == is_named)
-        || app.jobs.iter().any(|job| found.jobs.contains(&job.id))
-}
-
-impl Contents {
-    pub(in crate::commands) async fn of_namespace(client: &ApiClient) -> anyhow::Result<Self> {
-        let mut volumes = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
-        let of_nodes = volumes.extract_if(.., |found| found.volume.kind == VolumeKind::Static.as_str());
-        let shared = of_nodes.filter(|found| !found.jobs.is_empty()).collect();
-        let jobs = client.jobs(Rows::default()).await?.into_iter().filter(|job| job.parent_id.is_empty()).map(|job| job.id).collect();
-        let variables = client.variables(Rows::default()).await?.into_iter().map(|variable| variable.path).collect();
-        Ok(Self { app: None, jobs, volumes, shared, variables })
+impl Subject<'_> {
+    fn request(self) -> (String, Vec<(&'static str, String)>) {
+        let (Self::App(name) | Self::Stage(name)) = self;
+        (name.to_owned(), vec![("stage", matches!(self, Self::Stage(_)).to_string())])
     }
 
-    pub(super) async fn of_app(client: &ApiClient, app: &AppStatus) -> anyhow::Result<Self> {
-        let mut all = Self::of_namespace(client).await?;
-        if app.is_named {
-            return Ok(all);
+    pub(in crate::commands) async fn contents(self, client: &ApiClient) -> anyhow::Result<AppContents> {
+        let (name, query) = self.request();
+        match client.call(endpoint::AppContents(name.clone()), &query, &()).await {
+            Err(error) if error.is_unsupported() => scripts::contents(client, matches!(self, Self::App(_)).then_some(&name)).await,
+            listed => Ok(listed?.value),
         }
-        // The app's earlier jobs count too, unless they are registered outside it.
-        let (own, foreign): (Vec<_>, Vec<_>) = project::releases(client).await?.into_iter().partition(|release| release.app == app.name);
-        let is_free = |id: &JobId| !all.jobs.contains(id) && foreign.iter().all(|release| release.job(id.as_str()).is_none());
-        let earlier = own.into_iter().flat_map(|release| release.jobs).map(|job| job.id).filter(is_free);
-        let jobs: BTreeSet<_> = earlier.chain(app.jobs.iter().map(|job| job.id.clone())).collect();
-        let mut others = client.call(endpoint::Apps, &[], &()).await?.value;
-        others.retain(|other| other.name != app.name);
-        all.volumes.retain(|found| has_volume(app, found));
-        all.shared.retain(|found| has_volume(app, found));
-        let is_shared = |found: &mut VolumeOverview| {
-            found.jobs.iter().any(|id| !jobs.contains(id)) || others.iter().any(|other| has_volume(other, found))
-        };
-        all.shared.extend(all.volumes.extract_if(.., is_shared));
-        all.variables.retain(|path| {
-            let job = path.strip_prefix("nomad/jobs/").and_then(|rest| rest.split('/').next());
-            path.strip_prefix(APP_VARIABLE_PREFIX) == Some(&app.name) || job.is_some_and(|id| jobs.contains(&JobId::new(id)))
-        });
-        Ok(Self { app: Some(app.name.clone()), jobs, ..all })
     }
 
-    /// What a deletion deletes.
-    pub(in crate::commands) fn view(&self) -> View {
-        listing("  jobs", self.jobs.iter().map(JobId::as_str))
-            .then(listing("  volumes, with their data", names(&self.volumes)))
-            .then(listing("  variables", self.variables.iter().map(String::as_str)))
-    }
-
-    /// What a deletion keeps.
-    pub(in crate::commands) fn remains(&self, client: &ApiClient, do_backups_expire: bool) -> View {
-        let saved = self.volumes.iter().chain(&self.shared).filter(|found| !found.last_backup_time.is_never());
-        let saved = saved.map(|found| found.volume.name.as_str()).collect::<Vec<_>>().join(", ");
-        let term = if do_backups_expire { "until they are a week old" } else { "until you run restic forget" };
-        let flag = client.namespace().map(|name| format!(" -namespace {name}")).unwrap_or_default();
-        listing("Kept the volumes of nodes and of other jobs", names(&self.shared))
-            .then(View::line(format!("Kept the backups of {saved}, {term}: see floe volume backups{flag}")).when(!saved.is_empty()))
-    }
-
-    fn has_job(&self, id: &str) -> bool {
-        self.app.is_none() || self.jobs.contains(&JobId::new(id))
-    }
-
-    pub(in crate::commands) async fn delete_with_app(&self, client: &ApiClient, app: &str) -> anyhow::Result<()> {
-        client.call(endpoint::DeleteApp(app.to_owned()), &[("dry_run", "true".to_owned())], &()).await.context("nothing was removed")?;
-        self.delete(client).await?;
-        client.call(endpoint::DeleteApp(app.to_owned()), &[], &()).await.context("delete the emptied app")?;
-        Ok(())
-    }
-
-    pub(in crate::commands) async fn delete(&self, client: &ApiClient) -> anyhow::Result<()> {
-        for release in project::releases(client).await? {
-            if release.is_running() && self.app.as_ref().is_none_or(|app| *app == release.app) {
-                client.call(endpoint::CancelRelease(release.app), &[], &()).await?;
-            }
+    /// Has the servers delete it, and waits for that. Returns `false` if they are too old.
+    pub(in crate::commands) async fn delete(self, client: &ApiClient) -> anyhow::Result<bool> {
+        let (name, mut query) = self.request();
+        query.push(("person", origin::person()));
+        match client.call(endpoint::DeleteAppWithData(name), &query, &()).await {
+            Err(error) if error.is_unsupported() => Ok(false),
+            Err(error @ floe_api::ApiError::Refused { status: ..500, .. }) => Err(error).context("nothing was removed"),
+            started => release::await_deletion(client, started.context("the removal may have started: repeat the command")?.value.release)
+                .await
+                .map(|()| true),
         }
-        let mut jobs = client.jobs(Rows::default()).await?;
-        jobs.retain(|job| self.has_job(job.id.as_str()) || self.has_job(&job.parent_id));
-        for job in &jobs {
-            client.stop_job(job.id.as_str(), &[("purge", "true".to_owned())]).await?;
-        }
-        let mut progress = Progress::new();
-        for alloc in client.allocations(Rows::default()).await?.iter().filter(|alloc| !alloc.client_status.is_terminal()) {
-            if self.has_job(alloc.job_id.as_str()) || jobs.iter().any(|job| job.id == alloc.job_id) {
-                wait_until_stopped(client, alloc.job_id.as_str(), &mut progress).await?;
-            }
-        }
-        self.wait_for_operations(client, &mut progress).await?;
-        // A job that was garbage-collected still has its claims.
-        for claim in
-            client.call(endpoint::VolumeClaims, &[], &()).await?.value.into_iter().filter(|claim| self.has_job(claim.job_id.as_str()))
-        {
-            client.call(endpoint::DeleteVolumeClaim(claim.id), &[], &()).await?;
-        }
-        for found in &self.volumes {
-            delete_volume(client, &found.volume).await.with_context(|| format!("delete volume {:?}", found.volume.name))?;
-        }
-        for path in &self.variables {
-            client.delete_variable(path, None).await?;
-        }
-        Ok(())
-    }
-
-    /// A scheduled backup may be running. No other starts once the jobs are gone.
-    async fn wait_for_operations(&self, client: &ApiClient, progress: &mut Progress) -> Result<(), ApiError> {
-        let started = Instant::now();
-        while !self.volumes.is_empty() && started.elapsed() < OPERATION_WAIT {
-            let all = client.call(endpoint::VolumeOverviews, &[], &()).await?.value;
-            let is_own = |found: &VolumeOverview| self.volumes.iter().any(|own| own.volume == found.volume);
-            let Some(busy) = all.iter().find(|found| !found.operation_id.is_empty() && is_own(found)) else { break };
-            progress.waiting(format!("waiting for an operation on volume {:?}", busy.volume.name));
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-        Ok(())
     }
 }
 
-async fn delete_volume(client: &ApiClient, volume: &VolumeLocation) -> Result<(), ApiError> {
-    if !volume.volume_id.is_empty() {
-        return client.call(endpoint::DeleteHostVolume(volume.volume_id.to_string()), &[], &()).await.map(drop);
-    }
-    let volume = VolumeSelector { name: volume.name.clone(), kind: volume.kind.clone(), node: volume.node_id.to_string() };
-    client.call(endpoint::PurgeVolume, &[("unlisted", "true".to_owned())], &VolumePurgeRequest { volume }).await.map(drop)
+/// What a deletion deletes.
+pub(in crate::commands) fn doomed(contents: &AppContents) -> View {
+    listing("  jobs", contents.jobs.iter().map(JobId::as_str))
+        .then(listing("  volumes, with their data", names(&contents.volumes)))
+        .then(listing("  variables", names(&contents.variables)))
+}
+
+/// What a deletion keeps.
+pub(in crate::commands) fn remains(client: &ApiClient, contents: &AppContents, do_backups_expire: bool) -> View {
+    let saved = contents.saved_volumes.join(", ");
+    let term = if do_backups_expire { "until they are a week old" } else { "until you run restic forget" };
+    let flag = client.namespace().map(|name| format!(" -namespace {name}")).unwrap_or_default();
+    listing("Kept the volumes of nodes and of other jobs", names(&contents.shared_volumes))
+        .then(View::line(format!("Kept the backups of {saved}, {term}: see floe volume backups{flag}")).when(!saved.is_empty()))
 }

@@ -4,7 +4,8 @@ mod contents;
 mod remove;
 mod token;
 
-pub(super) use contents::Contents;
+pub(super) use contents::{Subject, doomed, remains};
+pub(super) use remove::stop;
 
 use super::{client, connect::stated_namespace, problems, project};
 use crate::{
@@ -101,8 +102,10 @@ fn describe(app: &AppStatus) -> View {
         ("Release", release(app)),
         ("URL", app.urls.join(" "))
     ];
-    let jobs = table(["Job", "Health", "Instances"], &app.jobs, |job| {
-        row![job.id, output::status(&job.health), if job.wanted == 0 { "-".to_owned() } else { format!("{}/{}", job.up, job.wanted) }]
+    let jobs = table(["Job", "Health", "Instances", "Note"], &app.jobs, |job| {
+        let is_starting = job.verdict.health == floe_model::health::Health::Starting;
+        let instances = if job.wanted == 0 { "-".to_owned() } else { format!("{}/{}", job.up, job.wanted) };
+        row![job.id, output::status(if is_starting { "starting" } else { &job.health }), instances, job.verdict.reason]
     });
     let volumes = table(["Volume", "Job", "Path", "Node", "Releases", "Last Backup", "Last Drill"], &app.volumes, |volume| {
         let end = if volume.is_in_use { "now".to_owned() } else { volume.last_release.to_string() };

@@ -1,12 +1,12 @@
 //! `floe app remove`.
 
-use super::contents::{Contents, listing, names};
+use super::contents::{Subject, doomed, listing, names, remains};
 use crate::{
     args::{Global, app::RemoveArgs},
-    commands::{monitor::wait_until_stopped, origin, other_source, project, release, rollout::confirm},
+    commands::{monitor::wait_until_stopped, origin, other_source, project, release, rollout::confirm, scripts},
     output::{self, Progress, View},
 };
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use floe_api::{ApiClient, route::endpoint};
 use floe_model::{
     JobId,
@@ -20,7 +20,7 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
         anyhow::bail!("{job:?} is a job of app {name:?}: name the app to remove all of it");
     }
     let app = super::read(&selected).await?;
-    let contents = Contents::of_app(client, &app).await?;
+    let contents = Subject::App(name).contents(client).await?;
     if global.named_app.as_ref() == Some(name)
         && let Some(other) = other_source::find(global, client).await?
     {
@@ -31,22 +31,22 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
     let stages = listing("Kept the stages", stages.iter().map(|other| other.stage.as_str()));
     output::line(format!("Removing app {name:?} in {}", release::target(global, client)?));
     if args.delete_data {
-        contents.view().print();
+        doomed(&contents).print();
         ensure!(args.yes || confirm(&format!("Delete app {name:?} with its data?"))?, "cancelled");
-        client.call(endpoint::DeleteApp(name.clone()), &[("dry_run", "true".to_owned())], &()).await.context("nothing was removed")?;
         let tokens = super::token::remaining(client, name).await?.when(app.is_named && app.stage.is_empty());
-        stop(client, name).await?;
-        contents.delete_with_app(client, name).await?;
+        if !Subject::App(name).delete(client).await? {
+            scripts::delete_app(client, name, true).await?;
+        }
         return Ok(stages
             .then(tokens)
-            .then(contents.remains(client, app.is_named && !app.stage.is_empty()))
+            .then(remains(client, &contents, app.is_named && !app.stage.is_empty()))
             .then(View::line(format!("Deleted app {name:?}"))));
     }
     listing("  jobs", contents.jobs.iter().map(JobId::as_str)).print();
     ensure!(args.yes || confirm(&format!("Stop app {name:?}? Its data stays."))?, "cancelled");
     let removal = stop(client, name).await?;
     Ok(View::line(format!("Removed app {name:?}"))
-        .then(listing("Kept the volumes", names(&contents.volumes).chain(names(&contents.shared))))
+        .then(listing("Kept the volumes", names(&contents.volumes).chain(names(&contents.shared_volumes))))
         .then(listing("Kept the variables", contents.variables.iter().map(String::as_str)))
         .then(stages)
         .then(View::line("Kept its releases and backups. A deploy brings it back on its data."))
@@ -54,7 +54,7 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
 }
 
 /// Returns once no task of the app runs.
-async fn stop(client: &ApiClient, name: &str) -> anyhow::Result<Release> {
+pub(in crate::commands) async fn stop(client: &ApiClient, name: &str) -> anyhow::Result<Release> {
     let mut removal = client.call(endpoint::RemoveApp(name.to_owned()), &[("person", origin::person())], &()).await?.value.release;
     while removal.is_running() {
         let query = [("number", removal.number.to_string()), ("index", removal.modify_index.to_string()), ("wait", "2s".to_owned())];

@@ -39,7 +39,11 @@ fn takes_placements(node: &Node) -> bool {
 
 /// What the servers tell any token that may deploy; `None` if they are too old for that, or refuse it.
 async fn compose_nodes(client: &ApiClient) -> Result<Option<ComposeNodes>, ApiError> {
-    match client.call(endpoint::ComposeNodes, &[], &()).await {
+    nodes_for(client, "").await
+}
+
+async fn nodes_for(client: &ApiClient, app: &str) -> Result<Option<ComposeNodes>, ApiError> {
+    match client.call(endpoint::ComposeNodes, &[("app", app.to_owned())], &()).await {
         Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(None),
         response => Ok(Some(response?.value)),
     }
@@ -93,6 +97,35 @@ fn data<'a>(jobs: &[Job], running: &'a Running) -> Vec<&'a VolumeLocation> {
     running.volumes.iter().filter(|volume| names.contains(&volume.name) || is_of_replica(&volume.name)).collect()
 }
 
+/// The node of a new project. One with data goes where the servers would put a job file's, if it has room there.
+async fn first_node(client: &ApiClient, nodes: &[Node], jobs: &[Job], app: &str) -> Result<Option<String>, ApiError> {
+    let mut advice = ComposeNodes::default();
+    if !floe_model::stage::written_volumes(jobs).is_empty() {
+        // A new app has no namespace yet.
+        advice = match nodes_for(client, app).await? {
+            Some(advice) => advice,
+            None => nodes_for(&client.in_namespace(floe_model::ids::DEFAULT_NAMESPACE), "").await?.unwrap_or_default(),
+        };
+    }
+    let services = jobs.iter().filter(|job| !job.job_type.is_batch()).flat_map(|job| &job.task_groups);
+    let needed: i64 =
+        services.flat_map(|group| group.tasks.iter().map(|task| task.resources().memory_mb() * i64::from(group.count()))).sum();
+    let rank = |node: &Node| {
+        let lacks_room = advice.free_memory_mb.get(&node.name).is_some_and(|free| *free < needed);
+        let position = advice.preferred.iter().position(|name| *name == node.name).unwrap_or(usize::MAX);
+        // A repeated command must choose what the first one did.
+        (
+            node.name != advice.planned,
+            node.node_pool.as_str() != "default",
+            lacks(node, jobs).len(),
+            lacks_room,
+            position,
+            node.name.clone(),
+        )
+    };
+    Ok(nodes.iter().filter(|node| takes_placements(node)).min_by_key(|node| rank(node)).map(|node| node.name.clone()))
+}
+
 impl Target {
     /// The node that is named, or that has the project's data, its jobs or its networks, or else the first that suits it best.
     pub(super) async fn choose(client: &ApiClient, named: Option<String>, jobs: &[Job], running: &Running) -> anyhow::Result<Self> {
@@ -108,10 +141,7 @@ impl Target {
         let mut name = named.or(of_data.or(current).or(neighbours.first().map(|(_, node)| node.as_str())).map(str::to_owned));
         if name.is_none() {
             ensure!(is_listed, "this token may not read nodes: name one with x-floe.node or -node");
-            let usable = nodes.iter().filter(|node| takes_placements(node));
-            name = usable
-                .min_by_key(|node| (node.node_pool.as_str() != "default", lacks(node, jobs).len(), &node.name))
-                .map(|node| node.name.clone());
+            name = first_node(client, &nodes, jobs, &running.app).await?;
         }
         let name = name.context("the cluster has no eligible node")?;
         let reason = match nodes.iter().filter(|node| node.name == name).max_by_key(|node| node.status == NodeStatus::Ready) {

@@ -1,13 +1,11 @@
 //! `floe deploy`: builds jobs with Nix or from a Compose project, uploads what they need, and releases them.
 
 mod release;
-mod upgrade;
-mod volumes;
 
 use super::{
     block_on,
     build::{BuildHost, BuildOptions, Dockerfiles, Store, Transfer, attach_uploads, default_file},
-    client, compose, connect, job, plan, scope, source, volume,
+    client, compose, connect, job, plan, scope, source,
 };
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
 use anyhow::Context;
@@ -57,15 +55,14 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         crate::output::line(format!("The file names its own target: {named}"));
     }
     block_on(async {
+        let request = |sources: &[_]| release::request(sources, left_out.clone(), &file.file, args);
+        let own_client = sources.first().map_or_else(|| client.clone(), |first| job::job_client(&client, &first.job));
+        let missing = scope::name_missing_variables(global, &own_client, &request(&sources), &query).await;
         for source in &mut sources {
             dockerfiles.build(&job::job_client(&client, &source.job), &mut source.job, args.pull).await?;
         }
-        if let Some(first) = sources.first()
-            && (global.stage.is_some() || global.named_app.is_some())
-        {
-            let client = job::job_client(&client, &first.job);
-            let request = release::request(&sources, left_out.clone(), &file.file, args);
-            scope::prepare(global, &client, &request, &query, args.dry_run).await?;
+        if !sources.is_empty() && (global.stage.is_some() || global.named_app.is_some()) {
+            scope::prepare(global, &own_client, &request(&sources), &query, args.dry_run).await?;
         }
         for source in &mut sources {
             let client = job::job_client(&client, &source.job);
@@ -81,13 +78,8 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         }
         // The rollout needs no connection to the build host.
         drop(store);
-        let request = |sources: &[_]| release::request(sources, left_out.clone(), &file.file, args);
-        let mut upgraded = None;
-        if let Some(client) = sources.first().map(|first| job::job_client(&client, &first.job)) {
-            upgraded = provide_volumes(global, &client, &request(&sources), &mut sources, &query, args).await?;
-        }
-        let reason = match release::run(&client, &sources, request(&sources), &query, args).await? {
-            release::Attempt::Ended(code) => return Ok(conclude(&client, &sources, upgraded, code, args).await),
+        let reason = match (release::Deploy { global, client: &client, query: &query, args, missing }).run(&mut sources, &request).await? {
+            release::Attempt::Ended(code) => return Ok(code),
             release::Attempt::Impossible(reason) => reason,
         };
         anyhow::ensure!(global.named_app.is_none(), "a named app needs a release, but {reason}");
@@ -109,26 +101,6 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         };
         job::submit_all(&client, sources, &run).await
     })
-}
-
-/// What follows a release that has ended with `code`: the probe of its backups, and the first dump after an upgrade.
-async fn conclude(
-    client: &ApiClient,
-    sources: &[source::Source],
-    upgraded: Option<upgrade::Upgraded>,
-    code: ExitCode,
-    args: &DeployArgs,
-) -> ExitCode {
-    let is_running = code == ExitCode::SUCCESS && !args.dry_run && !args.detach;
-    if is_running {
-        volume::probe_backups(client, sources.iter().map(|source| &source.job)).await;
-    }
-    match upgraded {
-        Some(upgraded) if is_running => upgraded.dump().await,
-        Some(upgraded) => upgraded.advise_dump(),
-        None => {}
-    }
-    code
 }
 
 /// Prints the target, and returns it.
@@ -161,36 +133,6 @@ fn query(global: &Global, file: &std::path::Path, args: &DeployArgs) -> scope::Q
     query
 }
 
-async fn provide_volumes(
-    global: &Global,
-    client: &ApiClient,
-    request: &ReleaseRequest,
-    sources: &mut [source::Source],
-    query: &scope::Query,
-    args: &DeployArgs,
-) -> anyhow::Result<Option<upgrade::Upgraded>> {
-    let mut upgraded = None;
-    if let Some(volume) = &args.upgrade {
-        upgraded = upgrade::run(client, request, query, volume, args).await?;
-    }
-    if args.dry_run {
-        return Ok(None);
-    }
-    let namespace = client.namespace().unwrap_or_default();
-    let mut app = request.app.clone();
-    // Only the load of a dump needs the name, for the app's secrets.
-    if app.is_empty() && args.from.is_some() && sources.iter().any(|source| source.job.uses_database_features()) {
-        app = client.call(endpoint::PlanRelease, query, request).await?.value.release.app;
-    }
-    let load = volumes::Load { app: &app, ignores_errors: args.ignore_errors };
-    match (&global.stage, args.from.as_deref()) {
-        (Some(_), from) => volumes::provide(client, namespace, sources, from, load, global.named_app.is_some()).await?,
-        (None, Some(from)) => volumes::bring_along(client, namespace, sources, from, load).await?,
-        (None, None) => {}
-    }
-    Ok(upgraded)
-}
-
 fn needs_release(args: &DeployArgs) -> bool {
     args.app.is_some() || args.backup || args.migrate || args.prune || is_compose(args)
 }
@@ -217,10 +159,9 @@ async fn release_project(global: &Global, client: &ApiClient, project: &compose:
     if !args.dry_run {
         uploads.send(client).await?;
     }
-    let upgraded = provide_volumes(global, client, &request(&sources), &mut sources, &query, args).await?;
-    let code = match release::run(client, &sources, request(&sources), &query, args).await? {
+    let code = match (release::Deploy { global, client, query: &query, args, missing: Vec::new() }).run(&mut sources, &request).await? {
         release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
-        release::Attempt::Ended(code) => conclude(client, &sources, upgraded, code, args).await,
+        release::Attempt::Ended(code) => code,
     };
     if code == ExitCode::SUCCESS && !args.dry_run && !args.detach {
         compose::warn_of_outcome(client, app, &sources).await.context("the release succeeded, but its tasks cannot be read")?;

@@ -1,7 +1,7 @@
 //! Plans and starts the release of a file's jobs.
 
 use crate::{
-    args::deploy::DeployArgs,
+    args::{Global, deploy::DeployArgs},
     commands::{
         job::{image_hints, job_client, warn_of_own_region},
         origin,
@@ -9,25 +9,26 @@ use crate::{
         plan,
         release::{self, Detail},
         scope::Query,
+        scripts,
         source::Source,
-        unreachable,
+        unreachable, volume,
     },
     compat, output,
 };
 use anyhow::Context;
 use floe_api::{
     ApiClient, ApiError,
-    releases::{MAX_RELEASE_JOBS, ReleaseRequest},
+    releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse},
     route::endpoint,
     types::JobPlanResponse,
 };
 use floe_model::{
     Job, JobId, Task, behaviour::Behaviour, container::image_setting, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase,
-    resources::DEFAULT_MEMORY_MB, secret::UNUSABLE, upload::UploadRef,
+    release::Release, resources::DEFAULT_MEMORY_MB, secret::UNUSABLE, upload::UploadRef,
 };
 use std::{path::Path, process::ExitCode, time::Duration};
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) enum Attempt {
     Ended(ExitCode),
@@ -83,78 +84,143 @@ pub(super) fn name_default_limits<'j>(jobs: impl Iterator<Item = &'j Job>) {
     }
 }
 
-pub(super) async fn run(
-    selected: &ApiClient,
-    sources: &[Source],
-    request: ReleaseRequest,
-    query: &Query,
-    args: &DeployArgs,
-) -> anyhow::Result<Attempt> {
-    if compat::keeps_old(Behaviour::DeployAsRelease) && request.app.is_empty() && !super::needs_release(args) {
-        return Ok(Attempt::Impossible("FLOE_COMPAT is 0.1.0"));
-    }
-    let Some(client) = &common_client(selected, sources) else {
-        return Ok(Attempt::Impossible("the file spans several namespaces or regions"));
-    };
-    if sources.len() > MAX_RELEASE_JOBS || serde_json::to_vec(&request)?.len() > floe_api::MAX_JOB_BODY_BYTES {
-        return Ok(Attempt::Impossible("the file is too large for one"));
-    }
-    let planned = match client.call(endpoint::PlanRelease, query, &request).await {
-        Err(error) if error.is_unsupported() => return Ok(Attempt::Impossible("not all servers are upgraded")),
-        planned => planned?.value,
-    };
-    let is_compose = super::is_compose(args);
-    // The deploy itself sends what these ask for.
-    let is_premature = |text: &str| {
-        is_compose
-            && args.dry_run
-            && [UNUSABLE, Phrase::AwaitsVariable.as_str(), Phrase::AwaitsImage.as_str()].iter().any(|part| text.contains(part))
-    };
-    let is_unsent = |text: &str| {
-        args.dry_run && Phrase::AwaitsImage.is_in(text) && images(sources).any(|image| is_pushed(image) && image.contains('@'))
-    };
-    planned.warnings.iter().filter(|warning| !is_premature(warning) && !is_unsent(warning)).for_each(|warning| output::warning(warning));
-    let detail = match (args.verbose, output::is_terminal() && !args.dry_run) {
-        (true, _) => Detail::Verbose,
-        (false, true) => Detail::Brief,
-        (false, false) => Detail::All,
-    };
-    for Source { job, .. } in sources {
-        warn_of_own_region(selected, job);
-        unreachable::warn_for_job(client, job.id.as_str()).await?;
-        // Every field of a job that the user has not written would bury the notes.
-        let is_news = |plan: &&JobPlanResponse| {
-            plan.diff.as_ref().is_some_and(|diff| diff.diff_type == DiffType::Edited) || !plan.failed_tg_allocs.is_empty()
-        };
-        let is_shown =
-            |plan: &&JobPlanResponse| args.verbose || is_news(plan) || (!is_compose && (sources.len() == 1 || plan::has_changes(plan)));
-        let shown = planned.plans.get(job.id.as_str()).filter(|plan| detail != Detail::Brief && is_shown(plan));
-        if let Some(mut plan) = shown.cloned() {
-            plan::count_whole_rollouts(&mut plan);
-            plan::show_changes(&plan, job.job_type, args.verbose);
-            output::line("");
+/// One deploy, of job files or of a Compose project.
+pub(super) struct Deploy<'a> {
+    pub(super) global: &'a Global,
+    pub(super) client: &'a ApiClient,
+    pub(super) query: &'a Query,
+    pub(super) args: &'a DeployArgs,
+    /// The missing variables that the user was told of.
+    pub(super) missing: Vec<String>,
+}
+
+impl Deploy<'_> {
+    /// Plans the release of jobs that are built and uploaded, starts it, and follows it.
+    pub(super) async fn run(&self, sources: &mut [Source], request: &dyn Fn(&[Source]) -> ReleaseRequest) -> anyhow::Result<Attempt> {
+        let Self { global, query, args, .. } = *self;
+        let steps = self.steps();
+        let mut attempt = self.attempt(sources, request(sources), &steps).await?;
+        let mut upgraded = None;
+        if let (Attempt::Impossible(_), Some(first), false) = (&attempt, sources.first(), steps.is_empty()) {
+            let client = job_client(self.client, &first.job);
+            upgraded = scripts::provide_volumes(global, &client, &request(sources), sources, query, args).await?;
+            attempt = self.attempt(sources, request(sources), &Vec::new()).await?;
         }
+        let is_running = matches!(attempt, Attempt::Ended(ExitCode::SUCCESS)) && !args.dry_run && !args.detach;
+        if is_running {
+            volume::probe_backups(self.client, sources.iter().map(|source| &source.job)).await;
+        }
+        match upgraded {
+            Some(upgraded) if is_running => upgraded.dump().await,
+            Some(upgraded) => upgraded.advise_dump(),
+            None => {}
+        }
+        Ok(attempt)
     }
-    let is_changed = |job: &&Job| planned.plans.get(job.id.as_str()).is_some_and(plan::has_changes);
-    name_default_limits(sources.iter().map(|source| &source.job).filter(is_changed));
-    release::summarize(&planned).print();
-    let unchanged: Vec<_> = planned.plans.iter().filter(|(_, plan)| !plan::has_changes(plan)).map(|(id, _)| id.as_str().into()).collect();
-    let is_unchanged = !planned.plans.values().any(plan::has_changes);
-    if is_unchanged && is_compose && !args.pull && !images(sources).all(is_pushed) {
-        output::line("  floe deploy -pull looks for newer images under the same tags");
+
+    /// The query that asks for the release's data steps.
+    fn steps(&self) -> Query {
+        let flags = [("create_volumes", self.global.stage.is_some()), ("ignore_errors", self.args.ignore_errors)];
+        let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, true.to_string()));
+        let values = [("upgrade", &self.args.upgrade), ("from", &self.args.from)]
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value.clone()?)));
+        values.chain(flags).collect()
     }
-    if is_unchanged && !is_compose {
-        let services = sources.iter().filter(|source| !source.job.job_type.is_batch());
-        let hints: std::collections::BTreeSet<_> = services.flat_map(|source| image_hints(client, &source.job)).collect();
-        hints.iter().for_each(|hint| output::line(format!("  {hint}")));
+
+    /// It prints nothing if it is impossible.
+    async fn attempt(&self, sources: &[Source], request: ReleaseRequest, steps: &Query) -> anyhow::Result<Attempt> {
+        let (args, query) = (self.args, &[self.query.as_slice(), steps].concat());
+        if compat::keeps_old(Behaviour::DeployAsRelease) && request.app.is_empty() && !super::needs_release(args) {
+            return Ok(Attempt::Impossible("FLOE_COMPAT is 0.1.0"));
+        }
+        let Some(client) = &common_client(self.client, sources) else {
+            return Ok(Attempt::Impossible("the file spans several namespaces or regions"));
+        };
+        if sources.len() > MAX_RELEASE_JOBS || serde_json::to_vec(&request)?.len() > floe_api::MAX_JOB_BODY_BYTES {
+            return Ok(Attempt::Impossible("the file is too large for one"));
+        }
+        let planned = match client.call(endpoint::PlanRelease, query, &request).await {
+            Err(error) if error.is_unsupported() => return Ok(Attempt::Impossible("not all servers are upgraded")),
+            planned => planned?.value,
+        };
+        if !steps.is_empty() && !planned.runs_steps {
+            return Ok(Attempt::Impossible("not all servers are upgraded"));
+        }
+        self.show(client, sources, &planned).await?;
+        if args.dry_run {
+            return Ok(Attempt::Ended(ExitCode::SUCCESS));
+        }
+        let started = start(client, &request, query, &planned).await?;
+        let mut report = release::Report::default();
+        let release = release::await_data(client, started, &mut report).await?;
+        let unchanged: Vec<_> =
+            planned.plans.iter().filter(|(_, plan)| !plan::has_changes(plan)).map(|(id, _)| id.as_str().into()).collect();
+        let detail = if args.verbose { Detail::Verbose } else { Detail::Brief };
+        Ok(Attempt::Ended(if args.detach {
+            release::detached(client, &release).print()
+        } else {
+            release::follow(client, release, detail, &unchanged, report).await?
+        }))
     }
-    if args.dry_run {
-        return Ok(Attempt::Ended(ExitCode::SUCCESS));
+
+    /// Prints a plan: its warnings, one line for each job and for the data, and on request the changes of each job.
+    async fn show(&self, client: &ApiClient, sources: &[Source], planned: &ReleaseResponse) -> anyhow::Result<()> {
+        let args = self.args;
+        let is_compose = super::is_compose(args);
+        // The deploy itself sends what these ask for.
+        let is_premature = |text: &str| {
+            is_compose
+                && args.dry_run
+                && [UNUSABLE, Phrase::AwaitsVariable.as_str(), Phrase::AwaitsImage.as_str()].iter().any(|part| text.contains(part))
+        };
+        let is_unsent = |text: &str| {
+            args.dry_run && Phrase::AwaitsImage.is_in(text) && images(sources).any(|image| is_pushed(image) && image.contains('@'))
+        };
+        let is_told = |text: &str| Phrase::AwaitsVariable.is_in(text) && self.missing.iter().any(|path| text.contains(path));
+        planned
+            .warnings
+            .iter()
+            .filter(|text| !is_premature(text) && !is_unsent(text) && !is_told(text))
+            .for_each(|text| output::warning(text));
+        for Source { job, .. } in sources {
+            warn_of_own_region(self.client, job);
+            unreachable::warn_for_job(client, job.id.as_str()).await?;
+            // Every field of a job that the user has not written would bury the notes.
+            let is_news = |plan: &&JobPlanResponse| {
+                plan.diff.as_ref().is_some_and(|diff| diff.diff_type == DiffType::Edited) || !plan.failed_tg_allocs.is_empty()
+            };
+            let is_shown =
+                |plan: &&JobPlanResponse| args.verbose || is_news(plan) || (!is_compose && (sources.len() == 1 || plan::has_changes(plan)));
+            let shown = planned.plans.get(job.id.as_str()).filter(|plan| (args.verbose || args.dry_run) && is_shown(plan));
+            if let Some(mut plan) = shown.cloned() {
+                plan::count_whole_rollouts(&mut plan);
+                plan::show_changes(&plan, job.job_type, args.verbose);
+                output::line("");
+            }
+        }
+        let is_changed = |job: &&Job| planned.plans.get(job.id.as_str()).is_some_and(plan::has_changes);
+        name_default_limits(sources.iter().map(|source| &source.job).filter(is_changed));
+        release::summarize(planned).print();
+        let is_unchanged = !planned.plans.values().any(plan::has_changes);
+        if is_unchanged && is_compose && !args.pull && !images(sources).all(is_pushed) {
+            output::line("  floe deploy -pull looks for newer images under the same tags");
+        }
+        if is_unchanged && !is_compose {
+            let services = sources.iter().filter(|source| !source.job.job_type.is_batch());
+            let hints: std::collections::BTreeSet<_> = services.flat_map(|source| image_hints(client, &source.job)).collect();
+            hints.iter().for_each(|hint| output::line(format!("  {hint}")));
+        }
+        Ok(())
     }
+}
+
+/// Starts the release, once no other is in its way. Returns it, or the running one that has the same jobs.
+async fn start(client: &ApiClient, request: &ReleaseRequest, query: &Query, planned: &ReleaseResponse) -> anyhow::Result<Release> {
     let query = [query.as_slice(), &[("yield", "true".to_owned())]].concat();
     let mut is_waiting = false;
     let response = loop {
-        let response = client.call(endpoint::StartRelease, &query, &request).await;
+        let response = client.call(endpoint::StartRelease, &query, request).await;
         let Err(ApiError::Refused { status: 412, message, .. }) = &response else { break response };
         if !std::mem::replace(&mut is_waiting, true) {
             output::line(format!("Waiting, because {message}"));
@@ -175,10 +241,5 @@ pub(super) async fn run(
     if started.is_existing {
         output::line("A release with the same jobs is already running.");
     }
-    let release = started.release;
-    Ok(Attempt::Ended(if args.detach {
-        release::detached(client, &release).print()
-    } else {
-        release::follow(client, release, detail, &unchanged).await?
-    }))
+    Ok(started.release)
 }

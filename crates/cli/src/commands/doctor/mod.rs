@@ -86,6 +86,7 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
     let mut advice: Vec<_> = open.iter().flatten().filter_map(problems::advice).chain(setup::missing(&cluster)).collect();
     if cluster.nodes.is_ok() {
         advice.extend(setup::unsaved_databases(client).await);
+        advice.extend(setup::stopped_sites(client).await);
     }
     if args.json {
         output::json(&serde_json::json!({ "Checks": checks, "Advice": advice }))?;

@@ -3,6 +3,7 @@
 use super::{Advice, cluster::Cluster, finding};
 use floe_api::{
     ApiClient,
+    apps::AppStatus,
     problems::{HAS_BACKUP_REPOSITORY_TAG, RECEIVERS_TAG},
     route::endpoint,
     types::VolumeOverview,
@@ -36,6 +37,16 @@ pub(super) async fn unsaved_databases(client: &ApiClient) -> Vec<Advice> {
         Advice { name: "backups", finding: finding(problem, "give its group a backup block, or its Compose service x-floe.backup") }
     };
     volumes.filter(|found| found.is_unsaved_database).map(advise).collect()
+}
+
+/// The sites that a person has stopped in an app that was not removed. Likewise gives none if the apps cannot be read.
+pub(super) async fn stopped_sites(client: &ApiClient) -> Vec<Advice> {
+    let apps = client.in_namespace("*").call(endpoint::Apps, &[], &()).await.into_iter().flat_map(|all| all.value);
+    let advise = |app: &AppStatus, id: &floe_model::JobId| {
+        let problem = format!("the site {id:?} of app {:?} in namespace {} was stopped", app.name, app.namespace);
+        Advice { name: "apps", finding: finding(problem, "deploy the app again, or remove it with floe app remove") }
+    };
+    apps.flat_map(|app| app.stopped_sites.iter().map(|id| advise(&app, id)).collect::<Vec<_>>()).collect()
 }
 
 fn advice(name: &'static str, consequence: &str, inventory_line: &str, block: &str) -> Advice {

@@ -1,6 +1,6 @@
 //! Follows a release. The servers carry it out, so nothing here changes it.
 
-use super::{hint, recovery, sites, summary};
+use super::{Report, cause, hint, recovery, sites, steps};
 use crate::{
     commands::{
         alloc::LiveOutput,
@@ -17,6 +17,7 @@ use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
     EvalStatus, JobId,
     behaviour::Behaviour,
+    data_step::{DataStatus, DataStep},
     release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
 };
 use std::{
@@ -36,8 +37,7 @@ const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);
 pub(in crate::commands) enum Detail {
     /// Only failures.
     Brief,
-    All,
-    /// With full IDs.
+    /// All, with full IDs.
     Verbose,
 }
 
@@ -47,12 +47,13 @@ pub(in crate::commands) async fn follow(
     release: Release,
     detail: Detail,
     unchanged: &[JobId],
+    steps: Report,
 ) -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;
     let (status, cancel) = (hint(client, "releases status -monitor", &release), hint(client, "releases cancel", &release));
     let goes_on = format!("the servers go on with the release: follow it with `{status}`, or stop it with `{cancel}`");
     let to_the_end = async {
-        let ended = Follower { unchanged, ..Follower::new(client, detail) }.run(release).await?;
+        let ended = Follower { unchanged, steps, ..Follower::new(client, detail) }.run(release).await?;
         if ended.is_running() {
             output::line(format!("Once there is capacity, {goes_on}"));
             View::line(format!("To undo what it has changed: {}", hint(client, "rollback", &ended))).when(ended.number > 1).print();
@@ -60,6 +61,7 @@ pub(in crate::commands) async fn follow(
             let latest = client.call(endpoint::Release(ended.app.clone()), &[], &()).await?.value;
             if latest.number == ended.number {
                 aftermath(client, &ended).await.print();
+                cause::last_words(client, &ended).await.into_iter().for_each(output::line);
                 return Ok(exit_code(false));
             } else if ended.status == ReleaseStatus::Failed && latest.restores != 0 && latest.create_time == ended.end_time {
                 let restored = Follower::new(client, Detail::Brief).run(latest).await?.status == ReleaseStatus::Successful;
@@ -69,6 +71,9 @@ pub(in crate::commands) async fn follow(
         }
         if ended.status != ReleaseStatus::Superseded {
             outage(client, &ended).await.into_iter().for_each(output::line);
+        }
+        if ended.status == ReleaseStatus::Failed {
+            cause::last_words(client, &ended).await.into_iter().for_each(output::line);
         }
         if ended.status == ReleaseStatus::Successful && !compat::keeps_old(Behaviour::UnchangedJobHealth) {
             return recovery::wait(client, &ended).await.map(exit_code);
@@ -93,7 +98,10 @@ pub(in crate::commands) async fn follow(
 /// Where a release that did not succeed leaves the app, and what to do next.
 pub(super) async fn aftermath(client: &ApiClient, release: &Release) -> View {
     let waiting: Vec<_> = release.jobs.iter().filter(|job| job.status == StepStatus::Waiting).map(|job| job.id.as_str()).collect();
-    let next = if release.jobs.iter().any(|job| job.status == StepStatus::Unknown) {
+    let is_undone = |step: &DataStep| matches!(step.status, DataStatus::Undoing | DataStatus::Undone);
+    let next = if release.steps.iter().any(is_undone) {
+        "Its work on the data is undone, and the jobs that it stopped start again. Fix the cause, and repeat the command.".to_owned()
+    } else if release.jobs.iter().any(|job| job.status == StepStatus::Unknown) {
         format!("Check the data. Then run the migration again with: {}", hint(client, "releases retry", release))
     } else if release.jobs.iter().any(|job| job.is_migration() && !job.status.is_done()) || release.number == 1 {
         "Fix the cause, and deploy again.".to_owned()
@@ -137,6 +145,7 @@ struct Follower<'a> {
     client: &'a ApiClient,
     detail: Detail,
     progress: Progress,
+    steps: Report,
     output: LiveOutput<'a>,
     events: BTreeMap<JobId, Seen>,
     /// The status and description that each job was last reported with.
@@ -154,6 +163,7 @@ impl<'a> Follower<'a> {
             client,
             detail,
             progress: Progress::new(),
+            steps: Report::default(),
             output: LiveOutput::new(client),
             events,
             reported,
@@ -164,7 +174,6 @@ impl<'a> Follower<'a> {
 
     /// Returns the release once it has ended, or lacks capacity.
     async fn run(mut self, mut release: Release) -> Result<Release, ApiError> {
-        self.progress.println(&summary::title(&release));
         let (client, mut last_placed) = (self.client, Instant::now());
         loop {
             self.report(&release).await;
@@ -196,6 +205,7 @@ impl<'a> Follower<'a> {
     }
 
     async fn report(&mut self, release: &Release) {
+        self.steps.show(self.client, &mut self.progress, release).await;
         for backup in release.backups.iter().filter(|backup| !backup.snapshot_id.is_empty()) {
             if self.backups.insert(backup.snapshot_id.clone()) {
                 self.progress.done(&format!("backup {} of {}", output::id(&backup.snapshot_id, false), backup.volume));
@@ -228,7 +238,8 @@ impl<'a> Follower<'a> {
         let active = release.jobs.iter().filter(|job| job.status.is_active()).map(|job| job.id.as_str());
         let backup = release.backups.iter().any(|backup| backup.snapshot_id.is_empty()).then_some("the backup");
         let awaited = active.chain(backup).collect::<Vec<_>>().join(", ");
-        self.progress.waiting(format!("waiting for {}", if awaited.is_empty() { "the release" } else { &awaited }));
+        let jobs = format!("waiting for {}", if awaited.is_empty() { "the release" } else { &awaited });
+        self.progress.waiting(steps::activity(release).unwrap_or(jobs));
     }
 
     /// Prints why a job is unplaced, a migration's output, and another job's events.
@@ -249,7 +260,6 @@ impl<'a> Follower<'a> {
         }
         let mut monitor = Monitor::new(self.client, id, self.detail == Detail::Verbose, &mut self.progress).with_prefix(format!("{id}: "));
         monitor.is_brief = self.detail == Detail::Brief;
-        monitor.is_patient = self.detail != Detail::Verbose;
         monitor.seen = self.events.remove(&job.id).unwrap_or_default();
         let printed = monitor.print_version_updates(version, job.submit_index).await;
         self.events.insert(job.id.clone(), monitor.seen);
@@ -265,7 +275,7 @@ impl<'a> Follower<'a> {
             }
             let text = format!("{}: a new instance serves {url}", job.id);
             // Scripts read the URLs from standard output.
-            if self.detail == Detail::Brief { self.progress.println(&format!("  {text}")) } else { output::note(&text) }
+            if output::is_terminal() { self.progress.println(&format!("  {text}")) } else { output::note(&text) }
         }
         Ok(())
     }

@@ -1,11 +1,14 @@
 //! `floe releases` and `floe rollback`, and what `floe deploy` shares with them.
 
+mod cause;
 mod follow;
 mod recovery;
 mod sites;
+mod steps;
 mod summary;
 
 pub(super) use follow::{Detail, follow};
+pub(super) use steps::{Report, await_data, await_deletion};
 pub(super) use summary::{summarize, target};
 
 use super::{
@@ -60,7 +63,7 @@ pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Res
             let query = Vec::from_iter(number.map(|number| ("number", number.to_string())));
             let release = client.call(endpoint::Release(name), &query, &()).await?.value;
             if *monitor {
-                Ok(View::default().exit(follow(client, release, Detail::Brief, &[]).await?))
+                Ok(View::default().exit(follow(client, release, Detail::Brief, &[], Report::default()).await?))
             } else {
                 View::json_or(*json, &release, describe)
             }
@@ -75,7 +78,7 @@ pub(super) async fn command(global: &Global, args: &ReleasesArgs) -> anyhow::Res
             let request = RepeatRequest { person: person(), ..RepeatRequest::default() };
             let started = client.call(endpoint::RetryRelease(name), &scope::consent(consent), &request).await?.value;
             started.warnings.iter().for_each(|warning| output::warning(warning));
-            Ok(View::default().exit(follow(client, started.release, Detail::Brief, &[]).await?))
+            Ok(View::default().exit(follow(client, started.release, Detail::Brief, &[], Report::default()).await?))
         }
     }
 }
@@ -105,7 +108,7 @@ pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Re
     output::line("Data is not rolled back: no migration runs, and volumes and the keys of floe var set stay as they are.");
     ensure!(args.yes || confirm(&format!("Restore release {number}{}?", summary::of_commit(&planned.release)))?, "cancelled");
     let release = send(&RepeatRequest { number, dry_run: false, ..request }).await?.release;
-    if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief, &[]).await }
+    if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief, &[], Report::default()).await }
 }
 
 /// What is printed in place of following a release.
@@ -122,7 +125,7 @@ pub(super) fn detached(client: &ApiClient, release: &Release) -> View {
 
 fn note(release: &Release) -> String {
     if release.is_removal() {
-        return "removal".to_owned();
+        return ["removal", &release.description].into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; ");
     }
     let restores = (release.restores != 0).then(|| format!("rollback to {}", release.restores));
     restores.into_iter().chain(Some(release.description.clone()).filter(|text| !text.is_empty())).collect::<Vec<_>>().join("; ")
@@ -162,5 +165,8 @@ fn describe(release: &Release) -> View {
     });
     let backups =
         table(["Volume", "Backup"], &release.backups, |b| row![b.volume.to_string(), or_dash(&output::id(&b.snapshot_id, false))]);
-    keys.without_empty_values().then(jobs.titled("Jobs")).then(backups.titled_if_any("Backups"))
+    let steps = table(["Step", "Status", "Note"], &release.steps, |step| {
+        row![step.purpose(), output::status(step.status.as_str()), step.description]
+    });
+    keys.without_empty_values().then(steps.titled_if_any("Data")).then(jobs.titled("Jobs")).then(backups.titled_if_any("Backups"))
 }

@@ -10,11 +10,12 @@ use crate::{
 };
 use floe_api::{ApiClient, releases::ReleaseResponse, types::JobPlanResponse};
 use floe_model::{
+    data_step::DataAction,
     diff::{DiffType, FieldDiff, ObjectDiff},
     ids::DEFAULT_NAMESPACE,
     release::{Release, ReleaseAction, ReleaseJob},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The cluster and namespace that `client` writes to.
 pub(in crate::commands) fn target(global: &Global, client: &ApiClient) -> anyhow::Result<String> {
@@ -44,7 +45,21 @@ pub(in crate::commands) fn summarize(planned: &ReleaseResponse) -> View {
         ReleaseAction::Keep => "left as it is".to_owned(),
         ReleaseAction::Run => planned.plans.get(job.id.as_str()).map_or_else(|| "submit".to_owned(), changes),
     };
-    jobs.iter().map(|job| View::line(format!("  {:width$}  {}", job.id.as_str(), action(job)))).collect()
+    jobs.iter().map(|job| View::line(format!("  {:width$}  {}", job.id.as_str(), action(job)))).collect::<View>().then(data(planned))
+}
+
+/// Where the app's data is, and where its new volumes go.
+fn data(planned: &ReleaseResponse) -> View {
+    let mut by_node = BTreeMap::<&str, Vec<String>>::new();
+    let new = planned.release.new_volumes.iter().filter(|new| planned.volumes.iter().all(|old| old.key() != new.key()));
+    for (volume, remark) in planned.volumes.iter().map(|old| (old, "")).chain(new.map(|new| (new, " (new)"))) {
+        by_node.entry(&volume.node_name).or_default().push(format!("{}{remark}", volume.name));
+    }
+    let places = by_node.iter().map(|(node, volumes)| View::line(format!("Data on node {node}: {}", volumes.join(", "))));
+    let upgrade = planned.release.step(DataAction::StopWriters).zip(planned.release.step(DataAction::Fill));
+    let stop = upgrade
+        .map(|(old, new)| format!("The app is down while volume {:?} is dumped and loaded into {:?}.", old.volume.name, new.volume.name));
+    places.chain(stop.map(View::line)).collect()
 }
 
 /// As in `update Config, Env; replace 2`.

@@ -140,7 +140,7 @@ async fn monitor(client: &ApiClient, operations: &[Operation], json: bool) -> an
 
 /// Prints what the tasks of a failed operation's scratch job wrote, such as an image's reason not to start. The operation's error
 /// cannot have that, because more tokens may read it than may read logs.
-async fn show_scratch_output(client: &ApiClient, operation: &Operation) {
+pub(in crate::commands) async fn show_scratch_output(client: &ApiClient, operation: &Operation) {
     if is_kind(operation, OperationKind::Backup) || is_kind(operation, OperationKind::Move) {
         return;
     }

@@ -2,15 +2,20 @@
 //!
 //! - no other app has changed, nor has its own after a refusal;
 //! - the app serves its newest data, with the migration of its version;
-//! - no migration has run twice unasked.
+//! - no migration has run twice unasked;
+//! - the site and its worker have one copy of their files;
+//! - after a fault, and without further commands, the app serves its old or its new release, on its data.
 //!
-//! A sequence is written as `shop wiki: shop.deploy blog-qa.rollback`. The apps before the colon are named in their files.
+//! A sequence is written as `shop wiki: shop.deploy blog-qa.rollback shop.reload~cli@300`. The apps before the colon are named in their
+//! files; `dumps` there gives the databases dumps, and `three` the cluster three nodes. An action with a fault is then repeated without.
 
+mod fault;
 mod operator;
 pub(crate) mod project;
 
 use crate::{histories::mix, world::world};
-use operator::{ACTIONS, Operator};
+use fault::Fault;
+use operator::{ACTIONS, DISTURBED, Operator};
 use project::{Cluster, Project};
 
 const SUBJECTS: [&str; 6] = ["shop", "blog", "wiki", "shop-qa", "blog-qa", "wiki-qa"];
@@ -22,12 +27,21 @@ fn generate(seed: u64, length: usize) -> String {
         usize::try_from(mix(seed, draws) % bound as u64).unwrap()
     };
     let mut named: Vec<_> = SUBJECTS[..3].iter().copied().filter(|_| below(2) == 0).collect();
-    let has_backups = below(3) == 0;
-    named.extend((has_backups && seed.is_multiple_of(2)).then_some("dumps"));
-    let usable = ACTIONS.iter().filter(|(name, _)| has_backups || !["backup", "restore"].contains(name));
-    let choices: Vec<_> = usable.flat_map(|(name, weight)| vec![*name; *weight]).collect();
+    let has_backups = below(3) > 0;
+    let has_dumps = has_backups && below(3) > 0;
+    named.extend(has_dumps.then_some("dumps").into_iter().chain(["three"]));
+    let is_usable = |name: &str| (has_backups || !["backup", "restore", "copy"].contains(&name)) && (has_dumps || name != "reload");
+    let choices: Vec<_> = ACTIONS.iter().filter(|(name, _)| is_usable(name)).flat_map(|(name, weight)| vec![*name; *weight]).collect();
     let subjects = [&SUBJECTS[..3], &[SUBJECTS[3 + below(3)]]].concat();
-    let actions: Vec<_> = (0..length).map(|_| format!("{}.{}", subjects[below(4)], choices[below(choices.len())])).collect();
+    let mut word = || {
+        let action = choices[below(choices.len())];
+        let subject = subjects[if action == "copy" { 3 } else { below(4) }];
+        let is_long = ["reload", "copy"].contains(&action);
+        let is_disturbed = DISTURBED.contains(&action) && below(4) < if is_long { 3 } else { 1 };
+        let fault = format!("~{}@{}", ["cli", "leader"][below(2)], below(if is_long { 8_000 } else { 2_500 }));
+        format!("{subject}.{action}{}", if is_disturbed { &fault } else { "" })
+    };
+    let actions: Vec<_> = (0..length).map(|_| word()).collect();
     format!("{}: {}", named.join(" "), actions.join(" "))
 }
 
@@ -39,16 +53,24 @@ fn run(sequence: &str) -> Vec<bool> {
         let is_named = named.contains(name);
         // The stages of unnamed apps share their names too.
         let stage = (name != subject).then(|| if is_named { "qa" } else { subject }.to_owned());
-        Project { stage, has_dumps: named.contains("dumps"), ..Project::new(name, is_named, name == "wiki") }
+        Project {
+            stage,
+            has_dumps: named.contains("dumps"),
+            has_worker: named.contains("three"),
+            ..Project::new(name, is_named, name == "wiki")
+        }
     };
     let mut effects = Vec::new();
     world(|world| {
-        let mut operator = Operator::new(Cluster::start(world, actions.contains("backup")), SUBJECTS.map(project).into());
+        let has_backups = ["backup", "reload", "copy"].iter().any(|action| actions.contains(action));
+        let nodes = &["n1", "n2", "n3"][..if named.contains("three") { 3 } else { 1 }];
+        let mut operator = Operator::new(Cluster::of_nodes(world, has_backups, nodes), SUBJECTS.map(project).into());
         let mut progress = Progress(format!("{named}:"));
         for word in actions.split_whitespace() {
             progress.0 += &format!(" {word}");
             let (subject, action) = word.split_once('.').unwrap();
-            effects.push(operator.perform(SUBJECTS.iter().position(|name| *name == subject).unwrap(), action));
+            let (action, fault) = action.split_once('~').map_or((action, None), |(action, fault)| (action, Some(Fault::parse(fault))));
+            effects.push(operator.perform(SUBJECTS.iter().position(|name| *name == subject).unwrap(), action, fault));
         }
     });
     effects
@@ -111,6 +133,11 @@ fn a_dump_is_restored_after_its_job_is_renamed() {
     check("dumps: shop.deploy shop.backup shop.rename-database shop.deploy shop.restore shop.repeat");
 }
 
+#[test]
+fn a_killed_upgrade_or_copy_goes_on_with_all_data_in_one_place() {
+    check("shop dumps three: shop.deploy shop.reload~cli@2000 shop-qa.copy~cli@1000 shop.reload~leader@2500 shop.delete~cli@300");
+}
+
 mod slow {
     use super::{generate, run};
     use std::{env, panic::catch_unwind, sync::Mutex, thread};
@@ -119,8 +146,7 @@ mod slow {
 
     #[test]
     fn seeds() {
-        // Seed 14 is the first with dumps.
-        let seeds = env::var("FLOE_SEQUENCE_SEEDS").unwrap_or_else(|_| "0..3,14..15".to_owned());
+        let seeds = env::var("FLOE_SEQUENCE_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
         let ranges = seeds.split(',').map(|range| range.split_once("..").unwrap());
         let sequences: Vec<_> = match env::var("FLOE_SEQUENCE") {
             Ok(text) => text.split(';').map(str::to_owned).collect(),

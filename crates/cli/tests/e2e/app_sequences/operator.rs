@@ -1,7 +1,10 @@
 //! Carries out each action, and checks the rules after it.
 
-use super::project::{Cluster, Database, Project};
-use crate::command::Outcome;
+use super::{
+    fault::Fault,
+    project::{Cluster, Database, Project},
+};
+use crate::{command::Outcome, world::eventually};
 use std::collections::BTreeSet;
 
 /// Each action with its relative frequency.
@@ -20,7 +23,12 @@ pub(super) const ACTIONS: &[(&str, usize)] = &[
     ("delete", 1),
     ("backup", 2),
     ("restore", 2),
+    ("reload", 3),
+    ("copy", 2),
 ];
+
+/// The actions that get faults. Repeating each of them is safe.
+pub(super) const DISTURBED: &[&str] = &["deploy", "fail", "rename-site", "rename-database", "reload", "copy", "remove", "delete"];
 
 /// An app or a stage, and what it should have.
 struct Subject {
@@ -51,10 +59,17 @@ impl<'w> Operator<'w> {
     }
 
     /// Returns whether floe accepted the action.
-    pub(super) fn perform(&mut self, index: usize, action: &str) -> bool {
+    pub(super) fn perform(&mut self, index: usize, action: &str, fault: Option<Fault>) -> bool {
         self.step += 1;
+        if action == "copy" && !self.prepare_copy(index) {
+            return false;
+        }
         let observe = |subjects: &[Subject]| subjects.iter().map(|subject| self.cluster.databases(&subject.project)).collect::<Vec<_>>();
-        let before = observe(&self.subjects);
+        let mut before = observe(&self.subjects);
+        if let Some(fault) = fault {
+            self.subjects[index].disturb(&self.cluster, action, self.step, fault);
+            before[index] = self.cluster.databases(&self.subjects[index].project);
+        }
         let outcome = self.subjects[index].act(&self.cluster, action, self.step);
         let after = observe(&self.subjects);
         let is_accepted = outcome.as_ref().is_some_and(|outcome| outcome.code != Some(1));
@@ -66,17 +81,77 @@ impl<'w> Operator<'w> {
         } else if let [database] = &after[index][..] {
             let subject = &mut self.subjects[index];
             assert_eq!(database.rows, subject.rows.clone().unwrap_or_default(), "the app lacks its newest data: {outcome:#?}");
+            assert!(self.cluster.copies_of_files(&subject.project) <= 1, "the site and its worker have separate files: {outcome:#?}");
             subject.rows = Some(database.insert(&format!("{}{}", subject.project.name, self.step)));
         }
         is_accepted
     }
+
+    /// Deletes a stage, and backs up its running original. The stage then gets the original's file, and expects its rows.
+    fn prepare_copy(&mut self, index: usize) -> bool {
+        let Some(original) = index.checked_sub(3).filter(|original| !self.cluster.databases(&self.subjects[*original].project).is_empty())
+        else {
+            return false;
+        };
+        self.perform(index, "delete", None);
+        self.perform(original, "backup", None);
+        let (project, rows) = (self.subjects[original].project.clone(), self.subjects[original].backup.clone().unwrap().1);
+        let repetitions = repetitions(&self.cluster.database(&project));
+        let stage = &mut self.subjects[index];
+        *stage = Subject {
+            project: Project { stage: stage.project.stage.clone(), ..project },
+            rows: Some(rows),
+            backup: None,
+            may_repeat: false,
+            repetitions,
+        };
+        true
+    }
 }
 
 impl Subject {
-    fn act(&mut self, cluster: &Cluster<'_>, action: &str, step: u32) -> Option<Outcome> {
+    /// The volume's name in the cluster.
+    fn volume(&self) -> String {
+        let project = &self.project;
+        let prefix = if project.is_named { project.name } else { &project.directory };
+        if project.is_compose { format!("{prefix}_{}", project.volume) } else { project.volume.clone() }
+    }
+
+    /// The arguments of the action's command, if it can have a fault or is a deploy.
+    fn arguments(&self, action: &str) -> String {
+        match action {
+            "remove" => "app remove -yes".to_owned(),
+            "delete" => "app remove -yes -delete-data".to_owned(),
+            "reload" => format!("deploy -prune -upgrade {}", self.volume()),
+            "copy" => format!("deploy -prune -from {}", if self.project.is_named { self.project.name } else { "default" }),
+            _ => "deploy -prune".to_owned(),
+        }
+    }
+
+    /// Runs the action's command with a fault, and checks what the app does by itself.
+    fn disturb(&mut self, cluster: &Cluster<'_>, action: &str, step: u32, fault: Fault) {
+        let was_serving = !cluster.sites(&self.project).is_empty();
+        let is_removal = ["remove", "delete"].contains(&action);
+        let Some(new) = (if is_removal { Some(self.project.clone()) } else { self.changed(cluster, action, step) }) else { return };
+        let versions = [cluster.sites(&self.project), vec![new.version]].concat();
+        fault.strike(cluster, &new, &self.arguments(action));
+        if action == "delete" && cluster.sh(&new, "floe app status").code == Some(1) {
+            self.rows = None;
+        }
+        if was_serving && !is_removal {
+            let serves = || matches!(cluster.sites(&new)[..], [version] if versions.contains(&version));
+            eventually("the app serves its old or its new release, without further commands", || serves().then_some(()));
+            assert_eq!(cluster.database(&new).rows, self.rows.clone().unwrap_or_default(), "the app lacks its data after the fault");
+        }
+    }
+
+    /// The project that a deploy's action leaves; `None` if that makes no sense now.
+    fn changed(&self, cluster: &Cluster<'_>, action: &str, step: u32) -> Option<Project> {
         let mut new = self.project.clone();
         match action {
-            "deploy" => new.version = step,
+            "deploy" | "copy" => new.version = step,
+            "reload" if cluster.sites(&new).is_empty() && cluster.databases(&new).is_empty() => return None,
+            "reload" => (new.version, new.volume) = (step, format!("data{step}")),
             "repeat" => {}
             "fail" => new.is_broken = true,
             "rename-database" => new.job = format!("db{step}"),
@@ -89,15 +164,23 @@ impl Subject {
                 new.job = format!("db{step}");
                 new.volume = format!("data{step}");
             }
-            _ => return self.operate(cluster, action),
+            _ => panic!("unknown action {action:?}"),
         }
+        Some(new)
+    }
+
+    fn act(&mut self, cluster: &Cluster<'_>, action: &str, step: u32) -> Option<Outcome> {
+        if ["rollback", "remove", "delete", "backup", "restore"].contains(&action) {
+            return self.operate(cluster, action);
+        }
+        let new = self.changed(cluster, action, step)?;
         // The directory names such a project, so beside the running one it is a second app, which the subject does not follow.
         if action == "rename-directory" && new.is_compose && !new.is_named && !cluster.databases(&self.project).is_empty() {
             let plan = cluster.sh(&new, "floe deploy -prune -dry-run");
             assert!(plan.stderr.contains("without volume"), "a project would start empty without a warning: {plan:#?}");
             return None;
         }
-        let mut outcome = cluster.sh(&new, "floe deploy -prune");
+        let mut outcome = cluster.sh(&new, &format!("floe {}", self.arguments(action)));
         if action == "upgrade"
             && let Some((_, flags)) =
                 outcome.stderr.split_once("If that is intended, add").filter(|(_, flags)| !flags.contains("-take-over"))
@@ -125,17 +208,14 @@ impl Subject {
 
     fn operate(&mut self, cluster: &Cluster<'_>, action: &str) -> Option<Outcome> {
         let project = self.project.clone();
-        let prefix = if project.is_named { project.name } else { &project.directory };
-        let volume = if project.is_compose { format!("{prefix}_{}", project.volume) } else { project.volume.clone() };
+        let volume = self.volume();
         let is_running = !cluster.databases(&project).is_empty();
         let line = match action {
             "rollback" => "floe rollback -yes".to_owned(),
-            "remove" => "floe app remove -yes".to_owned(),
-            "delete" => "floe app remove -yes -delete-data".to_owned(),
+            "remove" | "delete" => format!("floe {}", self.arguments(action)),
             "backup" if is_running => format!("floe volume backup {volume}"),
             "restore" if is_running && self.backup.as_ref()?.0 == volume => format!("floe volume restore -yes {volume}"),
-            "backup" | "restore" => return None,
-            _ => panic!("unknown action {action:?}"),
+            _ => return None,
         };
         let outcome = cluster.sh(&project, &line);
         if outcome.code == Some(1) && (action == "rollback" || self.rows.is_none()) {

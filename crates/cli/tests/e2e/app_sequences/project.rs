@@ -2,26 +2,29 @@
 
 use crate::{
     agent::Agent,
+    cluster::{fast_autopilot, wait_voters},
     command::{FLOE, Outcome, run},
     images::{image, registry::Registry},
     volume_backups::fixtures::Repository,
     workload_identity::signing_agent,
     world::World,
 };
-use std::{fs, path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, fs, os::unix::fs::MetadataExt, path::PathBuf, process::Command, sync::Arc};
 
 const DATABASE: &str = "cd /data && touch rows schema hold; exec sleep 86400";
 const DUMP: &str = "tar -cC /data rows schema";
-const LOAD: &str = "until [ -e /data/hold ]; do sleep 0.1; done; tar -xC /data; cat";
+const LOAD: &str = "until [ -e /data/hold ]; do sleep 0.1; done; sleep 0.5; tar -xC /data; cat";
 
 fn binary() -> String {
     std::env::var("FLOE_SEQUENCE_BINARY").unwrap_or_else(|_| FLOE.to_owned())
 }
 
-/// A node, and a registry with the image `app`, whose `VOLUME` is /data.
+/// Nodes, and a registry with the image `app`, whose `VOLUME` is /data.
 pub(crate) struct Cluster<'w> {
     pub(crate) world: &'w World,
     pub(crate) agent: Arc<Agent>,
+    /// All servers, of which `agent` is the first.
+    pub(crate) servers: Vec<Arc<Agent>>,
     pub(crate) repository: Option<Repository>,
     registry: Registry,
 }
@@ -37,6 +40,8 @@ pub(crate) struct Project {
     pub(crate) version: u32,
     pub(crate) is_broken: bool,
     pub(crate) has_dumps: bool,
+    /// Whether a job file has a worker, which shares the volume `files` with the site.
+    pub(crate) has_worker: bool,
     pub(crate) job: String,
     pub(crate) site: String,
     pub(crate) volume: String,
@@ -73,6 +78,7 @@ impl Project {
             version: 1,
             is_broken: false,
             has_dumps: false,
+            has_worker: false,
             job: "db".to_owned(),
             site: name.to_owned(),
             volume: "data".to_owned(),
@@ -99,6 +105,19 @@ impl Project {
         let migration = self.migration();
         let block = format!(r#"{{ schedule = "manual"; dump = [ "sh" "-ec" "{DUMP}" ]; load = [ "sh" "-ec" "{LOAD}" ]; }}"#);
         let backup = if self.has_dumps { format!("job.{job}.group.db.backup = {block};") } else { String::new() };
+        let mut site_task = format!(r#"task "exec sleep 1000{version}" [ ] // {{ env.MARK = "{mark}"; }}"#);
+        let mut worker = String::new();
+        if self.has_worker {
+            let mount = format!(
+                r#"{{ type = "volume"; source = "files-{name}"; target = "/files"; volume_options.access_mode = "single-node-multi-writer"; }}"#
+            );
+            let with_files = |task: &str| format!("let t = {task}; in t // {{ config = t.config // {{ mount = [ {mount} ]; }}; }}");
+            let task = with_files(&format!(r#"task "exec sleep 7777" [ ] // {{ env.MARK = "{mark}"; }}"#));
+            worker = format!(
+                r#"job.{name}-worker = {{ depends_on.job = "migrate"; update.min_healthy_time = "200ms"; group.w.task.t = {task}; }};"#
+            );
+            site_task = with_files(&site_task);
+        }
         format!(
             r#"let task = script: volumes: {{
   driver = "docker"; resources = {{ cpu = 10; memory = 32; }};
@@ -115,7 +134,8 @@ impl Project {
   job.{site}.group.web.shutdown_delay = "0s";
   job.{site}.group.web.network = {{ mode = "bridge"; port.http.to = 80; }};
   job.{site}.group.web.service = {{ name = "{site}"; provider = "nomad"; port = "http"; hostnames = [ "{name}.example.com" ]; }};
-  job.{site}.group.web.task.t = task "exec sleep 1000{version}" [ ];
+  job.{site}.group.web.task.t = {site_task};
+  {worker}
   {backup}
   {extra}
 }}"#
@@ -134,7 +154,7 @@ services:
   {job}: {{ {base}, restart: always, command: ['{DATABASE}'], environment: [MARK={mark}], volumes: ['{volume}:{path}'],
     x-floe: {{ backup: {backup} }} }}
   migrate: {{ {base}, command: ['{migration}'], depends_on: [{job}], volumes: ['{volume}:/data'] }}
-  web: {{ {base}, restart: always, command: [exec sleep 1000{version}], tmpfs: [/data],
+  web: {{ {base}, restart: always, command: [exec sleep 1000{version}], environment: [MARK={mark}], tmpfs: [/data],
     depends_on: {{ migrate: {{ condition: service_completed_successfully }} }}, {extra} }}
 volumes: {{ {volume}: }}"
         )
@@ -143,20 +163,43 @@ volumes: {{ {volume}: }}"
 
 impl<'w> Cluster<'w> {
     pub(crate) fn start(world: &'w World, has_backups: bool) -> Self {
+        Self::of_nodes(world, has_backups, &["n1"])
+    }
+
+    /// Each node is a server too.
+    pub(crate) fn of_nodes(world: &'w World, has_backups: bool, names: &[&str]) -> Self {
         let registry = Registry::start();
         let mut app = image(world, "app");
         app.run["Volumes"] = serde_json::json!({ "/data": {} });
         registry.push("app", "latest", &app);
         let repository = has_backups.then(|| Repository::new(world));
-        let agent = repository
-            .iter()
-            .fold(signing_agent(world, "n1").wrapper(binary().into()), |agent, repository| agent.backs_up_to(repository))
-            .start();
-        Self { world, agent, repository, registry }
+        let mut servers = Vec::<Arc<Agent>>::new();
+        for name in names {
+            let mut agent = repository
+                .iter()
+                .fold(signing_agent(world, name).wrapper(binary().into()), |agent, repository| agent.backs_up_to(repository));
+            if names.len() > 1 {
+                agent = servers
+                    .first()
+                    .into_iter()
+                    .fold(fast_autopilot(agent), |agent, first| agent.joins(first))
+                    .set(|c| c["client"]["enabled"] = true.into());
+            }
+            servers.push(agent.start());
+        }
+        if names.len() > 1 {
+            wait_voters(&servers[0], names);
+        }
+        Self { world, agent: servers[0].clone(), servers, repository, registry }
     }
 
     /// Writes the project into a repository of its name, and runs a shell line there, in which `floe` acts on its stage.
     pub(crate) fn sh(&self, project: &Project, line: &str) -> Outcome {
+        run(self.script(project, line))
+    }
+
+    /// The command of [`Cluster::sh`]. In it, `$FLOE` is the same program for `exec`.
+    pub(crate) fn script(&self, project: &Project, line: &str) -> Command {
         let image = self.registry.name("app");
         let mark = project.mark(self.world);
         let file = if project.is_compose {
@@ -171,20 +214,42 @@ impl<'w> Cluster<'w> {
             binary()
         );
         let mut command = self.world.program("sh", &["-ec", &script]);
-        command.current_dir(file.parent().unwrap()).env("FLOE_ADDR", format!("http://{}", self.agent.http()));
-        run(command)
+        command
+            .current_dir(file.parent().unwrap())
+            .env("FLOE_ADDR", format!("http://{}", self.agent.http()))
+            .env("FLOE", format!("{} {stage}", binary()));
+        command
+    }
+
+    /// The root directory of each of the project's tasks that sleeps, with the number in its command.
+    fn sleepers(&self, project: &Project) -> Vec<(PathBuf, String)> {
+        let mark = format!("MARK={}\0", project.mark(self.world));
+        let read = |process: PathBuf| {
+            let number = fs::read_to_string(process.join("cmdline")).ok()?.strip_prefix("sleep\0")?.trim_end_matches('\0').to_owned();
+            fs::read_to_string(process.join("environ")).ok().filter(|all| all.contains(&mark))?;
+            Some((process.join("root"), number))
+        };
+        fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| read(entry.path())).collect()
     }
 
     pub(crate) fn databases(&self, project: &Project) -> Vec<Database> {
-        let mark = format!("MARK={}\0", project.mark(self.world));
-        let read = |process: PathBuf| {
-            fs::read(process.join("cmdline")).ok().filter(|line| line == b"sleep\x0086400\0")?;
-            fs::read_to_string(process.join("environ")).ok().filter(|all| all.contains(&mark))?;
-            let directory = process.join("root/data");
+        let read = |(root, _): (PathBuf, String)| {
+            let directory = root.join("data");
             let schema = fs::read_to_string(directory.join("schema")).ok()?.lines().map(|line| line.parse().unwrap()).collect();
             Some(Database { rows: fs::read_to_string(directory.join("rows")).ok()?, schema, directory })
         };
-        fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| read(entry.path())).collect()
+        self.sleepers(project).into_iter().filter(|(_, number)| number == "86400").filter_map(read).collect()
+    }
+
+    /// The version of each instance of the site.
+    pub(crate) fn sites(&self, project: &Project) -> Vec<u32> {
+        self.sleepers(project).iter().filter_map(|(_, number)| number.strip_prefix("1000")?.parse().ok()).collect()
+    }
+
+    /// How many different directories the site and the worker have at /files.
+    pub(crate) fn copies_of_files(&self, project: &Project) -> usize {
+        let inodes = self.sleepers(project).into_iter().filter_map(|(root, _)| Some(fs::metadata(root.join("files")).ok()?.ino()));
+        inodes.collect::<BTreeSet<_>>().len()
     }
 
     /// The project's only database.

@@ -229,7 +229,7 @@ fn an_upgrade_whose_terminal_closes_starts_the_app_again() {
         cluster.sh(&shop, "floe deploy").ok();
         let script = format!(
             "sed s/data:/newer:/ jobs.nix >new.nix; {FLOE} deploy -upgrade data new.nix >log & \
-            until grep Started log; do kill -0 $!; sleep 1; done; kill -HUP $!; wait $!"
+            until grep stopped log; do kill -0 $!; sleep 1; done; kill -HUP $!; wait $!"
         );
         cluster.sh(&shop, &script).fails(1, &["the terminal was closed"]);
         assert_eq!(cluster.sh(&shop, "floe job inspect shop").json()["Job"]["Stop"], false);

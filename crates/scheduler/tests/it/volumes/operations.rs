@@ -2,6 +2,7 @@
 
 mod properties;
 mod recovery;
+mod restores;
 mod sets;
 
 use super::{create_volume, placed, volume_job, volume_request, with_volume};

@@ -1,9 +1,10 @@
 //! Plans the operations of a drill.
 
-use super::{sets::Sets, steps::capable_node};
+use super::steps::capable_node;
 use floe_control::volumes::{
     presets::Rigor,
     scratch_job::{self, Purpose},
+    sets::Sets,
 };
 use floe_model::volume_operation::{DataOperation, OperationKind, VolumeRef};
 use floe_restic::{IMPORTED_DUMP, VolumeBackup};

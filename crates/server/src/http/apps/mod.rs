@@ -1,5 +1,6 @@
 //! App endpoints.
 
+pub(super) mod deletion;
 mod nodes;
 mod source;
 mod status;

@@ -6,7 +6,8 @@ use crate::http::{
 };
 use axum::http::StatusCode;
 use floe_api::apps::ComposeNodes;
-use floe_model::{Namespace, Node, acl::Capability, app::STAGE_SEPARATOR, service::ingress::INGRESS_PORT};
+use floe_control::releases::placement;
+use floe_model::{Namespace, Node, acl::Capability, app::STAGE_SEPARATOR, behaviour::Behaviour, service::ingress::INGRESS_PORT};
 use floe_state::State;
 
 pub(in crate::http) async fn compose_nodes(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -21,6 +22,15 @@ pub(in crate::http) async fn compose_nodes(ctx: &Ctx) -> Result<Reply, Failure> 
     response.ingress_nodes =
         state.nodes().filter(|node| node.attributes.contains_key(INGRESS_PORT)).map(|node| node.name.clone()).collect();
     response.nodes = state.nodes().filter(|node| namespace.allows_pool(&node.node_pool)).map(|node| reduced(node)).collect();
+    let (own, app) = (ctx.query.namespace(), ctx.query.get("app").unwrap_or_default());
+    let preferred = if state.keeps_old(Behaviour::DataSteps) { Vec::new() } else { placement::preferred_nodes(&state, &own, app) };
+    for node in preferred.into_iter().filter(|node| namespace.allows_pool(&node.node_pool)) {
+        let used = state.usage_of_node(&node.id).map_or(0, |usage| usage.amounts().memory_mb);
+        response.free_memory_mb.insert(node.name.clone(), node.capacity().memory_mb - used);
+        response.preferred.push(node.name.clone());
+    }
+    let running = state.latest_release(&own, app).filter(|latest| latest.is_running());
+    response.planned = running.and_then(|release| release.new_volumes.first()).map(|volume| volume.node_name.clone()).unwrap_or_default();
     Reply::plain(&response)
 }
 

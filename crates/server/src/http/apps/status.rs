@@ -1,8 +1,11 @@
 //! Describes an app.
 
 use floe_api::apps::{AppJob, AppStatus, AppVolume};
-use floe_control::apps::{self, health, migrations};
-use floe_model::{Job, JobKey, JobStatus, Timestamp, app::mounts, release::Release};
+use floe_control::{
+    apps::{self, health, migrations},
+    releases::data::stopped_by,
+};
+use floe_model::{Job, JobKey, JobStatus, Timestamp, app::mounts, release::Release, service::ingress::claimed_hostnames};
 use floe_state::{
     State,
     apps::{App, DataUse},
@@ -23,6 +26,10 @@ pub(super) fn of(state: &State, app: &App) -> AppStatus {
     status.release = latest.map_or(0, |release| release.number);
     status.release_status = latest.map(|release| release.status);
     status.jobs = members.iter().map(|job| job_status(state, job)).collect();
+    let is_released = |job: &Job| latest.is_some_and(|release| release.specs().any(|spec| spec.id == job.id && !spec.stop));
+    let is_stopped_site =
+        |job: &&&Job| job.stop && is_released(job) && claimed_hostnames(job).next().is_some() && stopped_by(state, job).is_none();
+    status.stopped_sites = members.iter().filter(is_stopped_site).map(|job| job.id.clone()).collect();
     let is_idle = members.iter().all(|job| job.stop || (job.runs_once() && job.status == JobStatus::Dead));
     status.is_removed = is_idle && latest.is_some_and(Release::is_removal);
     let written = app.data.iter().filter(|used| apps::is_written(state, &app.namespace, &used.mount));
@@ -45,10 +52,7 @@ pub(super) fn of(state: &State, app: &App) -> AppStatus {
         "new"
     } else if is_idle {
         "stopped"
-    } else if members
-        .iter()
-        .any(|job| job.stop && latest.is_some_and(|release| release.specs().any(|spec| spec.id == job.id && !spec.stop)))
-    {
+    } else if members.iter().any(|job| job.stop && is_released(job)) {
         "degraded"
     } else {
         "healthy"
@@ -62,18 +66,19 @@ fn oldest(times: impl Iterator<Item = Timestamp>) -> Timestamp {
 }
 
 fn job_status(state: &State, job: &Job) -> AppJob {
-    let instances = health::instances(state, job);
+    let instances = health::verdict(state, job);
     let mut status = AppJob::default();
     status.id = job.id.clone();
     status.up = instances.up;
-    status.wanted = instances.wanted;
+    // A system job wants the instances that are up, and at least one.
+    status.wanted = if job.job_type.is_system() { instances.up.max(instances.wanted.min(1)) } else { instances.wanted };
     let health = if job.stop {
         "stopped"
     } else if job.job_type.is_batch() {
         batch_health(state, job)
     } else if status.is_down() {
         "down"
-    } else if instances.up < instances.wanted {
+    } else if status.up < status.wanted {
         "degraded"
     } else if instances.wanted == 0 {
         "stopped"
@@ -81,6 +86,7 @@ fn job_status(state: &State, job: &Job) -> AppJob {
         "healthy"
     };
     health.clone_into(&mut status.health);
+    status.verdict = instances;
     status
 }
 

@@ -1,6 +1,8 @@
 //! Admits the jobs of a deploy, all before any is registered.
 
-use super::{begin, check_backups, commit, in_job, label, last_deploy, namespace, preview, refuse_unknown, registration, rehearse, shown};
+use super::{
+    begin, check_backups, commit, data, in_job, label, last_deploy, namespace, preview, refuse_unknown, registration, rehearse, shown,
+};
 use crate::http::{
     Ctx,
     blocking::linearizable,
@@ -8,16 +10,18 @@ use crate::http::{
     page::run_blocking,
     reply::{Failure, Reply},
 };
+use axum::http::StatusCode;
 use floe_admission::{Operation, migration};
 use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse};
 use floe_control::{
     apps::{Intent, Review, identify},
-    releases::{self, Deploy},
+    releases::{self, Deploy, placement},
 };
 use floe_model::{
     Job, JobId, JobKey, JobType, Namespace,
     app::membership,
     canonical::canonicalize,
+    data_step::DATA_STEPS_SINCE,
     declared::owner_of,
     release::{self, Release, ReleaseBackup, ReleaseStatus},
     volume_operation::VolumeRef,
@@ -27,18 +31,32 @@ use floe_state::{
     Command, State,
     apps::{AppChange, AppSource},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let state = linearizable(ctx.server()?).await?;
     let admitted = admit(ctx, &state, Operation::Register, read(ctx, &state, decode(ctx)?)?)?;
     let yields = ctx.query.flag("yield").map_err(Failure::bad)?;
-    commit(ctx, admitted.warnings.clone(), |state| {
-        let new = admitted.release(state)?;
+    let prepared = data::prepare(ctx, &state, &admitted.deploy).await?;
+    commit(ctx, [admitted.warnings.clone(), prepared.warnings.clone()].concat(), |state| {
+        let new = prepared.add_to(admitted.release(state)?);
         check_backups(ctx, state, &new)?;
+        if let Some(busy) = data::busy(state, &admitted.deploy) {
+            if busy.is_running() && busy.restores == 0 && busy.has_same_jobs(&new) {
+                return Ok((shown(busy), None));
+            }
+            let status = if yields { StatusCode::PRECONDITION_FAILED } else { StatusCode::CONFLICT };
+            return Err(Failure::text(status, releases::busy_reason(busy)));
+        }
+        if prepared.is_deferred {
+            return Err(Failure::text(
+                StatusCode::PRECONDITION_FAILED,
+                "the app's last release has only just finished its work on the data",
+            ));
+        }
         if let Some(other) = releases::unrelated_running(state, &new).filter(|_| yields) {
             let message = format!("release {} of app {:?} is running, with other jobs", other.number, other.app);
-            return Err(Failure::text(axum::http::StatusCode::PRECONDITION_FAILED, message));
+            return Err(Failure::text(StatusCode::PRECONDITION_FAILED, message));
         }
         match admitted.not_retried(state, &new) {
             Some(last) => Ok((shown(last), None)),
@@ -58,12 +76,22 @@ pub(in crate::http) async fn plan(ctx: &Ctx) -> Result<Reply, Failure> {
     let submitted = read(ctx, &state, decoded)?;
     if ctx.query.flag("review").map_err(Failure::bad)? {
         let warnings = submitted.review(ctx, &state, ctx.query.get("stage"))?.warnings;
-        return Reply::plain(&ReleaseResponse { warnings, ..ReleaseResponse::default() });
+        return Reply::plain(&ReleaseResponse {
+            warnings,
+            missing_variables: submitted.missing_variables(ctx, &state),
+            ..ReleaseResponse::default()
+        });
     }
     let admitted = admit(ctx, &state, Operation::Plan, submitted)?;
-    let release = admitted.release(&state)?;
+    let prepared = data::preview(ctx, &state, &admitted.deploy)?;
+    let release = prepared.add_to(admitted.release(&state)?);
     let is_existing = admitted.not_retried(&state, &release).is_some_and(|last| !last.is_running());
-    Reply::plain(&ReleaseResponse { is_existing, ..preview(ctx, state, &release, admitted.warnings).await? })
+    let jobs: Vec<_> = release.specs().collect();
+    let mut warnings = [admitted.warnings, prepared.warnings].concat();
+    warnings.extend(placement::splits(&state, &jobs).iter().map(|split| format!("{split}, so neither sees the other's files")));
+    let (volumes, runs_steps) = (placement::present(&state, &jobs), state.cluster_version() >= DATA_STEPS_SINCE);
+    let state = data::with_planned_volumes(ctx, state, &release)?;
+    Reply::plain(&ReleaseResponse { is_existing, volumes, runs_steps, ..preview(ctx, state, &release, warnings).await? })
 }
 
 /// A deploy, before or after the admission of its jobs.
@@ -99,6 +127,21 @@ impl Submitted {
         let mut app = state.app_or_new(&self.deploy.namespace, &self.deploy.app);
         app.stage = stage.map_or(app.stage, str::to_owned);
         super::review(ctx, state, &app, &intent, Some(source))
+    }
+
+    /// The variables of the namespace that tasks would wait for, if the caller may know that, with their keys.
+    fn missing_variables(&self, ctx: &Ctx, state: &State) -> BTreeMap<String, Vec<String>> {
+        let mut missing = BTreeMap::<_, BTreeSet<_>>::new();
+        for mut job in self.deploy.jobs.iter().filter(|job| !job.stop).cloned() {
+            canonicalize(&mut job);
+            for (variable, keys) in floe_admission::used_keys(&job, state) {
+                let is_visible = variable.namespace == self.deploy.namespace && ctx.may_list_variable(&variable.namespace, &variable.path);
+                if is_visible && state.variable(&variable).is_none() {
+                    missing.entry(variable.path).or_default().extend(keys);
+                }
+            }
+        }
+        missing.into_iter().map(|(path, keys)| (path, keys.into_iter().collect())).collect()
     }
 
     /// The release that `NoRetry` returns instead of `new`.

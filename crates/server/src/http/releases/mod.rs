@@ -1,5 +1,6 @@
 //! Release endpoints.
 
+mod data;
 pub(super) mod deploy;
 
 use super::{
@@ -50,7 +51,7 @@ impl Row for Arc<Release> {
     }
 }
 
-fn shown(release: &Release) -> Release {
+pub(super) fn shown(release: &Release) -> Release {
     let mut shown = release.clone();
     shown.drop_specs();
     shown
@@ -108,7 +109,12 @@ pub(super) async fn retry(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
     repeat(ctx, app, |state, latest, number| {
         let has_failed = |last: &&Release| !matches!(last.status, ReleaseStatus::Running | ReleaseStatus::Successful) && !last.is_expired;
         let last = last_deploy(state, latest).filter(|last| [0, last.number].contains(&number)).filter(has_failed);
-        Ok(releases::retry(state, last.ok_or("only the app's last deploy can be repeated, after it has failed or was cancelled")?))
+        let last = last.ok_or("only the app's last deploy can be repeated, after it has failed or was cancelled")?;
+        // Its jobs would start on empty volumes.
+        if !last.steps.is_empty() && !releases::data::has_taken_effect(last) {
+            return Err(format!("release {} did not complete its work on the data: repeat the command that made it", last.number));
+        }
+        Ok(releases::retry(state, last))
     })
     .await
 }
@@ -120,7 +126,7 @@ pub(super) async fn cancel(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
         if !latest.is_running() {
             return Err(Failure::bad(format!("no release of app {app:?} is running")));
         }
-        Ok((shown(latest), Some(releases::cancel(latest))))
+        Ok((shown(latest), Some(releases::cancel(state, latest))))
     })
     .await
 }
@@ -134,7 +140,7 @@ pub(super) async fn remove(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
         }
         let new = releases::removal(state, &app);
         match state.latest_release(&namespace, &name) {
-            Some(latest) if latest.is_removal() && new.jobs.is_empty() => Ok((shown(latest), None)),
+            Some(latest) if latest.is_removal() && latest.steps.is_empty() && new.jobs.is_empty() => Ok((shown(latest), None)),
             _ => begin(ctx, state, new, app, ctx.query.get("person").unwrap_or_default()),
         }
     })
@@ -238,13 +244,14 @@ fn check_backups(ctx: &Ctx, state: &State, release: &Release) -> Result<(), Fail
 }
 
 /// The release to respond with, and the change that makes or ends it.
-type Decision = (Release, Option<ReleaseChange>);
+pub(super) type Decision = (Release, Option<ReleaseChange>);
 
 /// Starts `new`, unless the running release does the same.
-fn begin(ctx: &Ctx, state: &State, mut new: Release, app: App, person: &str) -> Result<Decision, Failure> {
+pub(super) fn begin(ctx: &Ctx, state: &State, mut new: Release, app: App, person: &str) -> Result<Decision, Failure> {
     let migrations = |release: &Release| release.jobs.iter().filter(|job| job.is_migration() && job.status != Skipped).count();
     let is_same = |running: &&Arc<Release>| {
-        let does_as_much = running.backups.len() >= new.backups.len() && migrations(running) >= migrations(&new);
+        let does_as_much =
+            running.backups.len() >= new.backups.len() && running.steps.len() >= new.steps.len() && migrations(running) >= migrations(&new);
         running.is_running() && running.restores == new.restores && does_as_much && running.has_same_jobs(&new)
     };
     if let Some(running) = state.latest_release(&new.namespace, &new.app).filter(is_same) {
@@ -256,7 +263,11 @@ fn begin(ctx: &Ctx, state: &State, mut new: Release, app: App, person: &str) -> 
     Ok((shown(&new), Some(releases::begin_reviewed(state, new, app).map_err(|reason| Failure::text(StatusCode::CONFLICT, reason))?)))
 }
 
-async fn commit(ctx: &Ctx, warnings: Vec<String>, decide: impl Fn(&State) -> Result<Decision, Failure>) -> Result<Reply, Failure> {
+pub(super) async fn commit(
+    ctx: &Ctx,
+    warnings: Vec<String>,
+    decide: impl Fn(&State) -> Result<Decision, Failure>,
+) -> Result<Reply, Failure> {
     let (server, mut attempts) = (ctx.server()?, 1);
     loop {
         let (release, change) = decide(&linearizable(server).await?)?;

@@ -1,6 +1,6 @@
 //! Accepts a volume's present content in place of data that is missing or elsewhere.
 
-use super::{restore::unfenced, select, start::begin, views};
+use super::{select, start::begin, views};
 use crate::{
     core::{host_volumes::make, volume_operations::steps::capable_node},
     http::{
@@ -9,6 +9,7 @@ use crate::{
     },
 };
 use floe_api::types::{VolumeAcceptRequest, VolumeAcceptResponse};
+use floe_control::volumes::restore::unfenced;
 use floe_model::{
     acl::Capability,
     volume_operation::{VolumeKind, VolumeRef},
@@ -24,7 +25,7 @@ pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumeAcceptRequest>(ctx).await?;
     let known = select::volume(&state, &namespace, &request.volume, false)?;
     let volume = &known.volume;
-    super::csi::refuse(volume, "has no mark to accept: restore it, or deregister it and register it again")?;
+    select::refuse_csi(volume, "has no mark to accept: restore it, or deregister it and register it again")?;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     select::check_mount(ctx, volume, false)?;
     let all = state.accepted_together(volume).map_err(select::refused)?;

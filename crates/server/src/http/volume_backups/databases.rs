@@ -1,19 +1,12 @@
-//! Starts drills, serves dumps, and finds the job that loads one.
+//! Starts drills, and makes and serves dumps.
 
 use super::{
-    list_repository, repository_failure,
-    restore::{choose_backup, origin},
-    select,
+    list_repository, repository_failure, select,
     start::{authorize, begin, submit},
     visible_backups,
 };
 use crate::{
-    core::volume_operations::{
-        backup_of, drills, dump_kind,
-        repository::configured,
-        sets::{is_same_volume, whole},
-        steps::capable_node,
-    },
+    core::volume_operations::{backup_of, drills, dump_kind, repository::configured, steps::capable_node},
     http::{
         Ctx,
         jobs::submitted_job,
@@ -22,10 +15,12 @@ use crate::{
 };
 use axum::{body::Body, http::header::CONTENT_TYPE, response::IntoResponse};
 use floe_admission::Operation;
-use floe_api::types::{VolumeRestorePart, VolumeRestoreRequest, VolumeSelector, VolumeUpgradeDumpRequest};
+use floe_api::types::{VolumeRestorePart, VolumeSelector, VolumeUpgradeDumpRequest};
 use floe_control::volumes::{
     presets::Rigor,
-    scratch_job::{self, Purpose, writer},
+    restore::{Wish, choose_backup, origin},
+    scratch_job::{self, writer},
+    sets::whole,
 };
 use floe_model::{
     Job, JobId, JobKey, Namespace,
@@ -33,10 +28,9 @@ use floe_model::{
     backup_policy::{CSI_BACKUPS_SINCE, Consistency, Database, PROBES_ATTRIBUTE},
     ids::short,
     release::JobRelease,
-    scratch::Scratch,
-    volume_operation::{DataOperation, VolumeRef},
+    volume_operation::DataOperation,
 };
-use floe_restic::{BackupState, IMPORTED_DUMP, PARTIAL_DUMP, VolumeBackup};
+use floe_restic::VolumeBackup;
 use floe_state::State;
 use futures::{StreamExt, stream};
 use std::io;
@@ -52,8 +46,9 @@ async fn choose(ctx: &Ctx, state: &State, part: VolumeRestorePart) -> Result<(Vo
         return Err(Failure::bad("name a volume"));
     }
     let backups = whole(&visible_backups(ctx, &list_repository(ctx).await?));
-    let request = VolumeRestoreRequest { volume: part.volume, snapshot_id: part.snapshot_id, ..VolumeRestoreRequest::default() };
-    let chosen = choose_backup(state, &namespace, &request, backups.clone(), ctx.server()?.now())?;
+    let request = Wish { volume: select::selector(&part.volume), snapshot_id: part.snapshot_id, ..Wish::default() };
+    let now = ctx.server()?.now();
+    let chosen = crate::http::page::run_blocking(|| choose_backup(state, &namespace, &request, backups.clone(), now))?;
     select::check_mount(ctx, &origin(&chosen), true)?;
     Ok((chosen, backups))
 }
@@ -115,7 +110,7 @@ pub(in crate::http) async fn dump_for_upgrade(ctx: &Ctx) -> Result<Reply, Failur
     submit(ctx, vec![DataOperation { dump, scratch, is_for_upgrade: true, ..backup }], &[]).await
 }
 
-fn rigor(ctx: &Ctx) -> Result<Rigor, Failure> {
+pub(super) fn rigor(ctx: &Ctx) -> Result<Rigor, Failure> {
     match (ctx.query.flag("ignore_errors").map_err(Failure::bad)?, ctx.query.flag("strict").map_err(Failure::bad)?) {
         (true, true) => Err(Failure::bad("query parameters ignore_errors and strict exclude each other")),
         (true, false) => Ok(Rigor::IgnoreErrors),
@@ -125,7 +120,7 @@ fn rigor(ctx: &Ctx) -> Result<Rigor, Failure> {
 }
 
 /// The job of a request, as a release would register it.
-fn admit(ctx: &Ctx, state: &State, namespace: &Namespace, job: Option<Job>, app: &str) -> Result<Job, Failure> {
+pub(super) fn admit(ctx: &Ctx, state: &State, namespace: &Namespace, job: Option<Job>, app: &str) -> Result<Job, Failure> {
     ctx.check_capability(namespace, Capability::RegisterJob)?;
     let ctx = &Ctx { app: Some(app.to_owned()).filter(|app| !app.is_empty()), ..ctx.clone() };
     let (mut job, _) = submitted_job(ctx, job, namespace, None)?;
@@ -135,61 +130,6 @@ fn admit(ctx: &Ctx, state: &State, namespace: &Namespace, job: Option<Job>, app:
     // The deploy shows the warnings.
     ctx.admit(Operation::Register, Some(&mut job), &[], state)?;
     Ok(Job { release: Some(JobRelease { app: app.to_owned(), ..JobRelease::default() }), ..job })
-}
-
-/// The scratch task that loads `backup` into `target`; `None` for a backup of files.
-pub(super) fn loader(
-    ctx: &Ctx,
-    state: &State,
-    request: &VolumeRestoreRequest,
-    backup: &VolumeBackup,
-    target: &VolumeRef,
-) -> Result<Option<Scratch>, Failure> {
-    let labels = &backup.labels;
-    if labels.dump.is_empty() {
-        return Ok(None);
-    }
-    let namespace = &target.namespace;
-    let given = request.job.as_ref().map(|_| admit(ctx, state, namespace, request.job.clone(), &request.app)).transpose()?;
-    let mut jobs: Vec<&Job> =
-        state.jobs().filter(|job| job.namespace == *namespace && job.parent_id.is_empty()).map(|job| &**job).collect();
-    jobs.sort_by_key(|job| (job.stop, job.id != *labels.job));
-    // A stopped job may have been garbage-collected.
-    let mut releases: Vec<_> = state.releases().filter(|release| release.namespace == *namespace).collect();
-    releases.sort_by_key(|release| std::cmp::Reverse(release.create_index));
-    let mark = |job: &Job, app: &str| Job { release: Some(JobRelease { app: app.to_owned(), ..JobRelease::default() }), ..job.clone() };
-    let released = || releases.iter().flat_map(|release| release.specs().map(|job| mark(job, &release.app)));
-    let original = origin(backup);
-    let find = |volume| {
-        let is_owner = |job: &Job| {
-            let makes_dumps = |group: &floe_model::TaskGroup| group.backup.as_ref().is_some_and(|block| block.dump_kind().is_some());
-            writer(job, volume).is_some_and(|(group, _)| job.id == *labels.job || makes_dumps(group))
-        };
-        let registered = || jobs.iter().copied().find(|job| is_owner(job)).cloned();
-        given.clone().or_else(registered).or_else(|| released().find(is_owner)).map(|job| (job, volume))
-    };
-    let (job, volume) = find(target).or_else(|| find(&original)).ok_or_else(|| {
-        let advice = "deploy the database's job first, or read the dump with `floe volume dump`";
-        Failure::bad(format!("backup {} is a dump, and namespace {namespace:?} has no job that could load it: {advice}", short(&backup.id)))
-    })?;
-    let node = capable_node(state, target, true).map_err(Failure::bad)?;
-    let (is_imported, rigor) = (labels.consistency == IMPORTED_DUMP, rigor(ctx)?);
-    // An earlier client drops what a successful command reports, so the errors would pass in silence.
-    if rigor == Rigor::IgnoreErrors && !node.attributes.contains_key(PROBES_ATTRIBUTE) {
-        return Err(Failure::bad(format!("node {} runs a version of floe that cannot list the errors of a load: upgrade it", node.name)));
-    }
-    let purpose = Purpose { volumes: vec![(volume, &target.name)], dump: &labels.dump, is_drill: false, rigor, is_imported, node };
-    scratch_job::plan(&job, &purpose).map(Some).map_err(Failure::bad)
-}
-
-/// Warns of a restore of a partial dump, and of one that passes over a later partial dump, which may have rows that the user wants.
-pub(super) fn partial_warning(backup: &VolumeBackup, all: &[VolumeBackup]) -> Option<String> {
-    let is_partial = |other: &VolumeBackup| other.state == BackupState::OnRequest && other.labels.consistency == PARTIAL_DUMP;
-    if is_partial(backup) {
-        return Some(format!("backup {} is a partial dump, and lacks the objects that were damaged", short(&backup.id)));
-    }
-    let later = all.iter().rfind(|other| is_same_volume(other, backup) && other.time > backup.time).filter(|other| is_partial(other))?;
-    Some(format!("there is a later dump without the damaged objects: to restore that, add -backup {}", short(&later.id)))
 }
 
 /// Warns of a database's files that were read without a stop.

@@ -1,15 +1,13 @@
 //! Endpoints for volume backups, restores and moves. Starting one only writes its row; the leader does the work.
 
 pub(super) mod accept;
-mod csi;
 pub(super) mod databases;
 pub(super) mod import;
 pub(super) mod probe;
 pub(super) mod restore;
-mod select;
+pub(super) mod select;
 pub(super) mod start;
 mod task_output;
-mod undo;
 mod views;
 
 use super::{
@@ -165,7 +163,7 @@ pub(super) async fn cancel(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     Reply::written(&views::details(ctx, state.data_operation(&id).ok_or_else(|| Failure::not_found(OPERATION))?, None), index)
 }
 
-async fn list_repository(ctx: &Ctx) -> Result<Listing, Failure> {
+pub(super) async fn list_repository(ctx: &Ctx) -> Result<Listing, Failure> {
     let server = ctx.server()?;
     listing(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)
 }
@@ -177,12 +175,12 @@ fn visible_backups(ctx: &Ctx, listing: &Listing) -> Vec<VolumeBackup> {
     backups
 }
 
-fn is_restorable(backup: &VolumeBackup) -> bool {
+pub(super) fn is_restorable(backup: &VolumeBackup) -> bool {
     matches!(backup.state, BackupState::Complete | BackupState::OnRequest)
 }
 
 pub(super) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
-    let all = crate::core::volume_operations::sets::whole(&visible_backups(ctx, &list_repository(ctx).await?));
+    let all = floe_control::volumes::sets::whole(&visible_backups(ctx, &list_repository(ctx).await?));
     // Only on request, because programs take the last row for the backup to restore.
     let lists_all = ctx.query.flag("all").map_err(Failure::bad)?;
     let rows = all

@@ -22,6 +22,7 @@ use floe_api::{
     rpc::VolumeStep,
     types::{VolumeBackupRequest, VolumeMoveRequest, VolumePurgeRequest},
 };
+use floe_control::volumes::select::{is_in_use, job_of, unlisted};
 use floe_model::{
     Namespace,
     acl::Capability,
@@ -34,7 +35,6 @@ use floe_restic::VolumeBackup;
 use floe_scheduler::volumes::{check_restart, check_target, choose_node};
 use floe_state::{
     Command, Entry, Outcome, Stamp, State,
-    known_volumes::KnownVolume,
     volume_operations::{DataChange, DataRefusal},
 };
 use serde::de::DeserializeOwned;
@@ -145,21 +145,13 @@ pub(super) fn authorize(ctx: &Ctx, namespace: &Namespace, backup: &DataOperation
     Ok(())
 }
 
-/// A job that uses the volume in its namespace, preferably one that writes it.
-pub(super) fn job_of(known: &KnownVolume) -> floe_model::JobId {
-    let users = known.users.iter().filter(|user| user.job.namespace == known.volume.namespace);
-    // A stopped job has no claim on a CSI volume.
-    let of_block = || known.policy.as_ref().filter(|_| known.volume.is_csi()).map(|block| block.job.id.clone());
-    users.max_by_key(|user| user.writes).map(|user| user.job.id.clone()).or_else(of_block).unwrap_or_default()
-}
-
 pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumeMoveRequest>(ctx).await?;
     if ctx.is_retry(&state) {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
     let known = select::volume(&state, &namespace, &request.volume, false)?;
-    super::csi::refuse(&known.volume, "follows its job to any node, and needs no move")?;
+    select::refuse_csi(&known.volume, "follows its job to any node, and needs no move")?;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     select::check_mount(ctx, &known.volume, false)?;
     let node = select::node(&state, &request.target_node)?;
@@ -217,10 +209,6 @@ pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
     submit(ctx, vec![operation], &[]).await
 }
 
-pub(super) fn is_in_use(state: &State, volume: &VolumeRef) -> bool {
-    state.known_volume(&volume.key()).is_some_and(|known| known.users.iter().any(|user| !state.is_surplus(user)))
-}
-
 async fn delete_data(agent: &Agent, state: &State, volume: &VolumeRef) -> Result<(), Failure> {
     let node = capable_node(state, volume, false).map_err(Failure::bad)?;
     let deleted = run_once(agent, node, volume, VolumeStep::Delete, DELETE_TIMEOUT).await;
@@ -259,11 +247,11 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumePurgeRequest>(ctx).await?;
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let known = match select::volume(&state, &namespace, &request.volume, true) {
-        Err(_) if ctx.query.flag("unlisted").map_err(Failure::bad)? => select::unlisted(&state, &namespace, &request.volume)?,
+        Err(_) if ctx.query.flag("unlisted").map_err(Failure::bad)? => unlisted(&state, &namespace, &select::selector(&request.volume))?,
         found => found?,
     };
     let volume = known.volume.clone();
-    super::csi::refuse(&volume, "is deleted at its provider: run floe volume delete -type csi")?;
+    select::refuse_csi(&volume, "is deleted at its provider: run floe volume delete -type csi")?;
     if let Some(operation) = &known.operation {
         let operation = format!("{} {}", operation.kind, floe_model::ids::short(&operation.id));
         return Err(select::refused(DataRefusal::Busy { volume: volume.to_string(), operation }));

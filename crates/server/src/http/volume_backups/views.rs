@@ -7,9 +7,8 @@ use floe_control::cron::Schedule;
 use floe_model::{
     Namespace, Timestamp,
     backup_policy::Consistency,
-    volume_operation::{DataOperation, HoldReason, OperationKind, OperationPhase, VolumeKind, VolumeRef},
+    volume_operation::{DataOperation, HoldReason, OperationKind, OperationPhase, VolumeRef},
 };
-use floe_restic::VolumeLabels;
 use floe_state::known_volumes::KnownVolume;
 use std::collections::BTreeSet;
 
@@ -133,21 +132,12 @@ fn describe(op: &DataOperation) -> &'static str {
     }
 }
 
-pub(super) fn kind_of(labels: &VolumeLabels) -> VolumeKind {
-    match (labels.is_named, labels.is_dynamic) {
-        _ if labels.is_csi => VolumeKind::Csi,
-        (true, _) => VolumeKind::Named,
-        (false, true) => VolumeKind::Dynamic,
-        (false, false) => VolumeKind::Static,
-    }
-}
-
 pub(super) fn backup(backup: &floe_restic::VolumeBackup) -> VolumeBackup {
     let labels = backup.labels.clone();
     VolumeBackup {
         id: backup.id.clone(),
         time: backup.time,
-        kind: kind_of(&labels).to_string(),
+        kind: labels.kind().to_string(),
         namespace: labels.namespace.into(),
         name: labels.name,
         job_id: labels.job.into(),

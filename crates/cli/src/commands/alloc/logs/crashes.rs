@@ -22,6 +22,9 @@ const MAX_FAILURES: usize = 10;
 /// How many lines of later runs may follow the failed one when its output is read.
 const LATER_LINES: usize = 200;
 
+/// How many lines are searched for a task's error. A trace may follow it.
+const TRACE_LINES: usize = 500;
+
 /// The times between which one run of a task wrote its output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Run {
@@ -101,6 +104,33 @@ impl CrashOutput {
     }
 }
 
+/// The line of a task's last output that says best why it has failed.
+pub(crate) async fn own_error(client: &ApiClient, alloc: &AllocationListStub, task: &str) -> Option<String> {
+    for kind in [LogKind::Stderr, LogKind::Stdout] {
+        let options = Options { tail_lines: Some(TRACE_LINES), whole_lines: true, timeout: Some(NODE_TIMEOUT), ..Options::default() };
+        let mut lines = Vec::new();
+        let keep = |line: Line| {
+            lines.push(String::from_utf8_lossy(&line.bytes).trim_end().to_owned());
+            Ok(())
+        };
+        Reader::new(client, Source::new(alloc, task, kind), options).backlog(keep).await.ok()?;
+        if let Some(line) = most_telling(&lines) {
+            return Some(output::one_line(&line.chars().take(MAX_LINE_CHARS).collect::<String>()));
+        }
+    }
+    None
+}
+
+/// The last line that names an error, or else the last one. Python puts that after its trace, and Ruby and Java before. The lines of a
+/// trace are indented, or start with a path.
+fn most_telling(lines: &[String]) -> Option<&String> {
+    let names_error = |line: &&String| {
+        let lower = line.to_lowercase();
+        !line.starts_with([' ', '\t', '/']) && ["error", "exception", "fatal", "panic"].iter().any(|word| lower.contains(word))
+    };
+    lines.iter().rfind(names_error).or_else(|| lines.iter().rfind(|line| !line.is_empty()))
+}
+
 /// The run's last lines of both streams, in order of time.
 async fn last_output(client: &ApiClient, alloc: &AllocationListStub, task: &str, run: Run) -> anyhow::Result<Vec<(LogKind, Line)>> {
     let mut lines = Vec::new();
@@ -128,4 +158,24 @@ async fn last_output(client: &ApiClient, alloc: &AllocationListStub, task: &str,
 fn normalize(line: &Line) -> String {
     let text = String::from_utf8_lossy(&line.bytes);
     text.split_whitespace().filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_is_found_before_or_after_its_trace() {
+        for (output, expected) in [
+            ("Traceback:\n  File \"errors.py\"\nKeyError: 'A'", Some("KeyError: 'A'")),
+            (
+                "PG::UndefinedColumn: ERROR: no column\n/app/errors.rb:12:in 'raise'\nTasks: TOP => db:migrate",
+                Some("PG::UndefinedColumn: ERROR: no column"),
+            ),
+            ("starting\nsh: migrate: not found\n", Some("sh: migrate: not found")),
+            ("", None),
+        ] {
+            assert_eq!(most_telling(&output.lines().map(str::to_owned).collect::<Vec<_>>()).map(String::as_str), expected);
+        }
+    }
 }

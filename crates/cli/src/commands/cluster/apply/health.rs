@@ -3,7 +3,7 @@
 use crate::commands::cluster::remote::ClusterView;
 use floe_api::types::{AllocationListStub, JobListStub};
 use floe_inventory::Role;
-use floe_model::{AllocClientStatus, AllocDesiredStatus, JobType, NodeStatus, declared::owner_of, service::CheckStatus};
+use floe_model::{AllocClientStatus, AllocDesiredStatus, JobType, NodeStatus, declared::owner_of, health::Asker};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A task group: namespace, job and name.
@@ -91,7 +91,7 @@ fn awaits_replacement(job: &JobListStub, alloc: &AllocationListStub) -> bool {
 }
 
 fn is_healthy(alloc: &AllocationListStub) -> bool {
-    alloc.client_status == AllocClientStatus::Running && alloc.checks.values().all(|check| check.status != CheckStatus::Critical)
+    Asker::Traffic.accepts(alloc.instance().assess().condition)
 }
 
 /// Returns the reason why agent `id` is not a healthy member in its role, if any.

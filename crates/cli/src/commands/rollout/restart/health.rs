@@ -4,19 +4,19 @@
 use anyhow::{bail, ensure};
 use floe_api::types::AllocationListStub;
 use floe_model::{
-    AllocClientStatus, Allocation, TaskGroup, TaskState, alloc::TaskPhase, group::HealthCheck, service::CheckStatus, task::LifecycleHook,
+    AllocClientStatus, Allocation, TaskGroup, TaskState, alloc::TaskPhase, group::HealthCheck, health::Asker, service::ServiceValues,
+    task::LifecycleHook,
 };
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 /// The wait for one allocation's health.
 pub(super) struct HealthWait {
     min_healthy: Duration,
     deadline: Duration,
-    uses_checks: bool,
-    /// The tasks that must be running or have succeeded.
+    /// The tasks that the restart must have started again, or that have succeeded.
     tasks: Vec<String>,
-    /// The worst acceptable status of each check, by ID.
-    required: BTreeMap<String, CheckStatus>,
+    group: TaskGroup,
+    values: ServiceValues,
     /// The start of the current healthy period, and the number of task restarts at that time.
     healthy_since: Option<(Duration, u64)>,
 }
@@ -26,12 +26,15 @@ impl HealthWait {
     pub(super) fn new(alloc: &Allocation) -> Option<Self> {
         let group = alloc.job.as_deref()?.group(&alloc.task_group)?;
         let update = group.update.as_ref()?;
+        // No operator judges a restart, so the checks do.
+        let mut judged = group.clone();
+        judged.update.take_if(|update| update.health_check == Some(HealthCheck::Manual));
         Some(Self {
             min_healthy: update.min_healthy_time?.to_std(),
             deadline: update.healthy_deadline?.to_std(),
-            uses_checks: update.health_check != Some(HealthCheck::TaskStates),
             tasks: group.tasks.iter().filter(|task| task.hook() != Some(LifecycleHook::Poststop)).map(|task| task.name.clone()).collect(),
-            required: required_statuses(alloc, group),
+            group: judged,
+            values: alloc.service_values.clone(),
             healthy_since: None,
         })
     }
@@ -61,34 +64,15 @@ impl HealthWait {
         if let Some(task) = self.tasks.iter().find(|task| !alloc.task_states.get(*task).is_some_and(is_up)) {
             return Some(format!("task {task:?} is not running"));
         }
-        if alloc.client_status != AllocClientStatus::Running {
-            return Some(format!("it is {}", alloc.client_status));
-        }
-        let required = |id: &String| self.required.get(id).copied().unwrap_or(CheckStatus::Passing);
-        let (_, check) = alloc.checks.iter().find(|(id, check)| self.uses_checks && check.status < required(id))?;
-        let output = if check.output.is_empty() { "no result yet" } else { &check.output };
-        Some(format!("check {:?} of service {:?} is {}: {output}", check.name, check.service, check.status))
+        let mut instance = alloc.instance();
+        instance.spec = Some((&self.group, &self.values));
+        let found = Some(instance.assess()).filter(|found| !Asker::Restart.accepts(found.condition))?;
+        let output = found
+            .check
+            .and_then(|id| alloc.checks.get(&id))
+            .map(|check| if check.output.is_empty() { "no result yet" } else { &check.output });
+        Some(output.map_or_else(|| found.reason.clone(), |output| format!("{}: {output}", found.reason)))
     }
-}
-
-fn required_statuses(alloc: &Allocation, group: &TaskGroup) -> BTreeMap<String, CheckStatus> {
-    let of_tasks = group.tasks.iter().map(|task| (task.name.as_str(), task.name.clone(), &task.services));
-    let mut required = BTreeMap::new();
-    for (task, owner, services) in of_tasks.chain([("", format!("group-{}", group.name), &group.services)]) {
-        let values = alloc.service_values.get(task);
-        for mut service in services.iter().cloned() {
-            service.interpolate(|field| values.and_then(|values| values.get(field)).map_or(field, String::as_str).to_owned());
-            for (position, check) in service.checks.iter().enumerate() {
-                let status = match check.on_update.as_str() {
-                    "ignore" => CheckStatus::Critical,
-                    "ignore_warnings" => CheckStatus::Warning,
-                    _ => CheckStatus::Passing,
-                };
-                required.insert(service.check_id(&owner, position), status);
-            }
-        }
-    }
-    required
 }
 
 #[cfg(test)]

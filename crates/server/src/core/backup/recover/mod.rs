@@ -19,13 +19,11 @@ use super::{
 };
 use crate::core::{
     Server, ServerError,
-    volume_operations::{
-        catalog::{Catalog, unreadable},
-        sets::whole,
-    },
+    volume_operations::catalog::{Catalog, unreadable},
 };
 use floe_api::recovery::{ClusterSnapshot, RecoveryPlan, RecoveryRequest, RecoveryStatus, WaitingNode};
 use floe_consensus::ReadError;
+use floe_control::volumes::sets::whole;
 use floe_model::{Node, NodeId, NodeStatus, ids::short, node::SchedulingEligibility, volume_operation::VolumeKey};
 use floe_restic::{Listing, Repository};
 use floe_state::{

@@ -40,14 +40,14 @@ fn successor(job: &Job, group: &str) -> Option<DataVolume> {
 }
 
 /// The new volume of an upgrade, which so far has only a backup of its files.
-pub(super) struct Upgraded {
+pub(in crate::commands) struct Upgraded {
     client: ApiClient,
     volume: VolumeSelector,
 }
 
 impl Upgraded {
     /// The files have the passwords of their time, so a restore of them after a change would lock the app out. A dump does not.
-    pub(super) async fn dump(&self) {
+    pub(in crate::commands) async fn dump(&self) {
         let request = VolumeBackupRequest { volume: self.volume.clone(), consistency: String::new() };
         let dumped = async { complete(&self.client, self.client.call(endpoint::BackUpVolume, &[], &request).await?.value).await };
         if let Err(error) = dumped.await {
@@ -56,7 +56,7 @@ impl Upgraded {
         }
     }
 
-    pub(super) fn advise_dump(&self) {
+    pub(in crate::commands) fn advise_dump(&self) {
         let namespace = volume::namespace_flag(&self.client, &self.client.namespace().unwrap_or_default().into());
         let name = output::quote(&self.volume.name);
         output::note(&format!("Once the new version runs, save its first dump: floe volume backup{} {namespace}{name}", output::REGION));
