@@ -38,7 +38,7 @@ fn plain_files_are_deployed_without_nix() {
         assert!(deploy(&["-dry-run"]).ok().contains("1 create"));
         assert_eq!(agent.api().get("/v1/jobs"), serde_json::json!([]));
         let output = deploy(&["-detach"]).ok();
-        assert!(output.contains("1 create") && output.contains("submitted"), "{output}");
+        assert!(output.contains("create; start 1") && output.contains("submitted"), "{output}");
         assert_eq!(agent.api().get("/v1/job/once")["Version"], 0);
     });
 }

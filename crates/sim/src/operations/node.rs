@@ -12,6 +12,7 @@ use floe_model::{
     AllocClientStatus as Status, AllocId, Allocation, Node, NodeId, Timestamp,
     alloc::{AllocUpdate, TaskPhase, TaskState},
     backup_policy::DATABASES_ATTRIBUTE,
+    child_job::CHILD_JOBS_ATTRIBUTE,
     console::CONSOLE_ATTRIBUTE,
     container::requirements::EXTENDED_CONFIG,
     csi::{CsiControllerInfo, CsiInfo, CsiNodeInfo},
@@ -73,7 +74,7 @@ impl Machine {
         let pauses = (self.id.as_str() == NODES[0]).then_some(PAUSE_ATTRIBUTE);
         let attributes = [EXTENDED_CONFIG, STEPS_ATTRIBUTE, RESTIC_ATTRIBUTE, REPORTED_ATTRIBUTE].into_iter().chain(pauses);
         let mkdir = plugin_attribute(MKDIR);
-        let attributes = attributes.chain([DATABASES_ATTRIBUTE, CONSOLE_ATTRIBUTE, &mkdir]);
+        let attributes = attributes.chain([DATABASES_ATTRIBUTE, CONSOLE_ATTRIBUTE, CHILD_JOBS_ATTRIBUTE, &mkdir]);
         node.drivers.insert("docker".to_owned(), DriverInfo { detected: true, healthy: true, ..DriverInfo::default() });
         node.attributes.extend(attributes.map(|name| (name.to_owned(), if name == CONSOLE_ATTRIBUTE { "true" } else { "1" }.to_owned())));
         for (name, disk) in &*self.disks.borrow() {

@@ -5,8 +5,8 @@ use crate::{
     cluster::{fast_autopilot, wait_voters},
     command::{FLOE, Outcome, run},
     images::{image, registry::Registry},
+    keyring::kek,
     volume_backups::fixtures::Repository,
-    workload_identity::signing_agent,
     world::World,
 };
 use std::{collections::BTreeSet, fs, os::unix::fs::MetadataExt, path::PathBuf, process::Command, sync::Arc};
@@ -146,6 +146,7 @@ impl Project {
         let Self { name, job, volume, path, version, extra, .. } = self;
         let line = if self.is_named { format!("x-floe: {{ app: {name} }}") } else { String::new() };
         let backup = if self.has_dumps { format!("{{ schedule: manual, dump: '{DUMP}', load: '{LOAD}' }}") } else { "false".to_owned() };
+        let site_mark = if extra.contains("environment") { String::new() } else { format!("environment: [MARK={mark}],") };
         let base = format!("image: '{image}', init: true");
         let migration = self.migration();
         format!(
@@ -154,7 +155,7 @@ services:
   {job}: {{ {base}, restart: always, command: ['{DATABASE}'], environment: [MARK={mark}], volumes: ['{volume}:{path}'],
     x-floe: {{ backup: {backup} }} }}
   migrate: {{ {base}, command: ['{migration}'], depends_on: [{job}], volumes: ['{volume}:/data'] }}
-  web: {{ {base}, restart: always, command: [exec sleep 1000{version}], environment: [MARK={mark}], tmpfs: [/data],
+  web: {{ {base}, restart: always, command: [exec sleep 1000{version}], {site_mark} tmpfs: [/data],
     depends_on: {{ migrate: {{ condition: service_completed_successfully }} }}, {extra} }}
 volumes: {{ {volume}: }}"
         )
@@ -173,11 +174,11 @@ impl<'w> Cluster<'w> {
         app.run["Volumes"] = serde_json::json!({ "/data": {} });
         registry.push("app", "latest", &app);
         let repository = has_backups.then(|| Repository::new(world));
+        let keyring = serde_json::json!({ "file": { "path": kek(world, "a.kek") } });
         let mut servers = Vec::<Arc<Agent>>::new();
         for name in names {
-            let mut agent = repository
-                .iter()
-                .fold(signing_agent(world, name).wrapper(binary().into()), |agent, repository| agent.backs_up_to(repository));
+            let agent = world.agent(name).set(|c| c["keyring"] = keyring.clone()).wrapper(binary().into());
+            let mut agent = repository.iter().fold(agent, |agent, repository| agent.backs_up_to(repository));
             if names.len() > 1 {
                 agent = servers
                     .first()

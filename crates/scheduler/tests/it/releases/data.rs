@@ -85,7 +85,11 @@ fn drive(w: &mut World, halt: Halt) {
                 "the site runs during a {}",
                 operation.kind
             );
-            if operation.is_cancel_requested { finish(w, &operation.id, Some("cancelled")); } else { complete(w, &operation.id) }
+            if operation.is_cancel_requested {
+                finish(w, &operation.id, Some("cancelled"));
+            } else {
+                complete(w, &operation.id)
+            }
         }
         if let Some(position) = errand::due(&latest(w)) {
             match errand::next(&w.state, &latest(w), position, w.now) {
@@ -197,7 +201,7 @@ fn a_stop_ends_when_its_operation_does_not_begin() {
     w.advance_clock(601);
     settle(&mut w);
     assert!(latest(&w).description.contains("has waited for other operations"), "{}", latest(&w).description);
-    assert_eq!(w.live_allocs("web").len(), 1);
+    assert_eq!(w.live_allocs("web").len(), 1, "{}", w.log);
 }
 
 #[test]

@@ -10,9 +10,11 @@ use floe_model::{
     Job, JobType, Node,
     backup_policy::DATABASES_ATTRIBUTE,
     canonical::canonicalize,
+    child_job::CHILD_JOBS_ATTRIBUTE,
     console::CONSOLE_ATTRIBUTE,
     data_step::DATA_STEPS_SINCE,
     release::Release,
+    service::requirements::SERVICE_HEALTH,
     volume_backup::{RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE},
     volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
 };
@@ -21,7 +23,7 @@ use serde_json::json;
 
 pub(super) fn capable(number: usize) -> Node {
     let mut node = data_node(number);
-    let attributes = [RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, DATABASES_ATTRIBUTE, CONSOLE_ATTRIBUTE];
+    let attributes = [RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, DATABASES_ATTRIBUTE, CONSOLE_ATTRIBUTE, CHILD_JOBS_ATTRIBUTE, SERVICE_HEALTH];
     node.attributes.extend(attributes.map(|name| (name.to_owned(), "true".to_owned())));
     node
 }

@@ -243,6 +243,13 @@ async fn copies_for_stage(
     Ok(made)
 }
 
+/// Fails if the app could not bring its volumes along from the namespace that the request names, and the caller may know why.
+pub(super) fn check_originals(ctx: &Ctx, state: &State, deploy: &Deploy) -> Result<(), Failure> {
+    let asked = Asked::read(ctx, state)?;
+    let from = asked.from.filter(|from| !asked.creates_volumes && ctx.check_capability(from, Capability::HostVolumeRead).is_ok());
+    from.map_or(Ok(()), |from| originals(state, deploy, &from).map(drop))
+}
+
 /// The named volumes that an app brings along from its earlier namespace.
 fn originals(state: &State, deploy: &Deploy, from: &Namespace) -> Result<Vec<(DataVolume, Content)>, Failure> {
     let mut wanted = written_volumes(&deploy.jobs);

@@ -82,7 +82,10 @@ pub(in crate::http) async fn plan(ctx: &Ctx) -> Result<Reply, Failure> {
             ..ReleaseResponse::default()
         });
     }
-    let admitted = admit(ctx, &state, Operation::Plan, submitted)?;
+    // An app that still runs in its earlier namespace also has its host names there, and this advice is the better one.
+    let obstacle = data::check_originals(ctx, &state, &submitted.deploy).err();
+    let admitted = admit(ctx, &state, Operation::Plan, submitted);
+    let admitted = admitted.map_err(|failure| obstacle.filter(|_| failure.status() == StatusCode::BAD_REQUEST).unwrap_or(failure))?;
     let prepared = data::preview(ctx, &state, &admitted.deploy)?;
     let release = prepared.add_to(admitted.release(&state)?);
     let is_existing = admitted.not_retried(&state, &release).is_some_and(|last| !last.is_running());
