@@ -22,7 +22,9 @@ pub(super) fn due_steps(state: &State, release: &Release) -> Vec<ReleaseStep> {
     }
     let order = Order { state, release, needs: release.jobs.iter().map(|job| (&job.id, needs(release, job))).collect() };
     let mut steps = Vec::new();
-    for job in release.jobs.iter().filter(|job| job.status == StepStatus::Waiting && order.is_due(job) && !order.awaits_old_database(job)) {
+    for job in
+        release.jobs.iter().filter(|job| job.status == StepStatus::Waiting && order.is_due(job) && !order.awaits_upgraded_database(job))
+    {
         let id = || job.id.clone();
         if job.action == ReleaseAction::Stop {
             steps.extend([ReleaseStep::Progress(id(), StepStatus::Complete, String::new()), ReleaseStep::Stop(id())]);
@@ -69,6 +71,12 @@ pub(super) fn needs<'r>(release: &'r Release, job: &'r ReleaseJob) -> BTreeSet<&
     found
 }
 
+/// Whether the job is the database server of an upgrade. Whatever runs before it would use the old volume, which has been dumped.
+pub(super) fn is_upgraded_server(release: &Release, job: &ReleaseJob) -> bool {
+    let is_database = release.step(DataAction::StopWriters).is_some_and(|step| step.job_ids.contains(&job.id));
+    is_database && job.spec.as_ref().is_some_and(super::data::is_server)
+}
+
 struct Order<'a> {
     state: &'a State,
     release: &'a Release,
@@ -82,7 +90,7 @@ impl Order<'_> {
 
     fn is_due(&self, job: &ReleaseJob) -> bool {
         let unfinished = || self.release.jobs.iter().filter(|other| other.id != job.id && !other.status.is_done());
-        if self.is_upgraded_server(job) && !unfinished().any(|other| self.needs(job, other) && other.is_migration()) {
+        if is_upgraded_server(self.release, job) && !unfinished().any(|other| self.needs(job, other) && other.is_migration()) {
             return true;
         }
         if job.is_migration() {
@@ -106,19 +114,14 @@ impl Order<'_> {
         })
     }
 
-    /// Whether the job is the database server of an upgrade. Whatever runs before it would use the old volume, which has been dumped.
-    fn is_upgraded_server(&self, job: &ReleaseJob) -> bool {
-        let is_database = self.release.step(DataAction::StopWriters).is_some_and(|step| step.job_ids.contains(&job.id));
-        is_database && job.spec.as_ref().is_some_and(super::data::is_server)
-    }
-
-    /// Whether the job could still reach an upgrade's old database, although it states no dependency. Its writes would be lost.
-    fn awaits_old_database(&self, job: &ReleaseJob) -> bool {
+    /// Whether the job waits for an upgrade's database, although it states no dependency. Its writes to the old server would be lost, and
+    /// once it may have written to the new one, a server that turns out unhealthy cannot return to the old volume.
+    fn awaits_upgraded_database(&self, job: &ReleaseJob) -> bool {
         let Some(step) = self.release.step(DataAction::StopWriters) else { return false };
-        let Some(database) = self.release.jobs.iter().find(|own| self.is_upgraded_server(own)) else { return false };
+        let Some(database) = self.release.jobs.iter().find(|own| is_upgraded_server(self.release, own)) else { return false };
         let is_leaving = database.submit_index > 0 || self.is_due(database);
         let is_running = self.state.running_users(&step.volume.key()).any(|alloc| alloc.job_id == database.id);
-        database.id != job.id && !self.needs(database, job) && is_leaving && is_running
+        database.id != job.id && !self.needs(database, job) && is_leaving && (is_running || !database.status.is_done())
     }
 
     /// A first release may have a migration that waits for its database without `depends_on`. Once the app has worked, the database runs,

@@ -63,7 +63,7 @@ fn started_beside_migration(state: &State, release: &Release, own: &ReleaseJob) 
             || stored.is_some_and(|job| state.current_allocs(job).any(|alloc| alloc.modify_index > own.submit_index))
     };
     let is_related = |migration: &ReleaseJob| needs(release, migration).contains(&own.id) || needs(release, own).contains(&migration.id);
-    !own.is_migration() && migrations().any(ended_later) && !migrations().any(is_related)
+    !own.is_migration() && !super::order::is_upgraded_server(release, own) && migrations().any(ended_later) && !migrations().any(is_related)
 }
 
 /// Fails a job that was stopped while it waited for its turn, which would start it again.

@@ -76,7 +76,7 @@ fn drive(w: &mut World, halt: Halt) {
         }
         for alloc in pending {
             let uses_old_database = w.state.allocs_of_job(&key("db")).any(|db| db.holds_resources() && db.is_server_terminal());
-            assert!(alloc.job_id == "db" || !uses_old_database, "{} starts beside the old database", alloc.name);
+            assert!(alloc.job_id == "db" || !uses_old_database || !release.is_running(), "{} starts beside the old database", alloc.name);
             w.report_alloc(&alloc, if alloc.job_id == "migrate" { Complete } else { Running }, Some(true));
         }
         for operation in w.state.running_data_operations().cloned().collect::<Vec<_>>() {
@@ -144,7 +144,10 @@ fn fail(w: &mut World, halt: Halt) {
         }
         Halt::At(action) => _ = finish(w, &latest(w).step(action).unwrap().operation_id.clone(), Some("broken")),
         Halt::Job("migrate") => w.report_alloc(&w.live_allocs("migrate")[0].clone(), Failed, None),
-        Halt::Job(id) => w.report_alloc(&w.live_allocs(id)[0].clone(), Running, Some(false)),
+        Halt::Job(id) => {
+            w.report_alloc(&w.live_allocs(id)[0].clone(), Running, Some(false));
+            w.advance_clock(900);
+        }
         Halt::Never => {}
     }
 }
@@ -167,12 +170,7 @@ fn an_upgrade_ends_on_the_old_or_the_new_volume_whatever_fails() {
         let mut w = upgrading(halt);
         fail(&mut w, halt);
         drive(&mut w, Halt::Never);
-        assert_eq!(
-            (latest(&w).status, outcome(&w)),
-            (status, (volume.to_owned(), true, volume == "db17")),
-            "{halt:?}: {:#?}",
-            latest(&w).steps
-        );
+        assert_eq!((latest(&w).status, outcome(&w)), (status, (volume.to_owned(), true, volume == "db17")), "{halt:?}: {}", w.log);
         assert_eq!(review(&w, &[]).is_err(), volume == "db15", "{halt:?}: the new file would start on an empty volume");
         assert_eq!(upgrade::has_happened(&w.state, &shop("db17"), "db15"), volume == "db17");
         if volume == "db15" {
