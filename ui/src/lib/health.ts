@@ -24,7 +24,10 @@ export const STATES = {
 export type JobState = keyof typeof STATES;
 
 /** A job that is down is failing once the servers have confirmed its problem. */
-const BY_VERDICT = { up: "healthy", starting: "starting", degraded: "degraded", down: "degraded" } as const satisfies Record<string, JobState>;
+const BY_VERDICT = { up: "healthy", starting: "starting", degraded: "degraded", down: "degraded" } as const satisfies Record<
+  string,
+  JobState
+>;
 
 export interface JobRow {
   job: JobOverview;

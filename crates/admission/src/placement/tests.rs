@@ -143,10 +143,11 @@ fn what_the_inventory_cannot_know_is_assumed() {
 
 #[test]
 fn declarations_and_assumptions_end_their_findings() {
+    type Change<'a> = &'a dyn Fn(&mut Declaration);
     let variable = VariableKey { namespace: "default".into(), path: "nomad/jobs/a".to_owned() };
     let mut dynamic = HostVolume { name: "uploads".to_owned(), ..HostVolume::default() };
     dynamic.canonicalize(floe_model::host_volume::VolumeOperation::Create);
-    let table: [(Job, &dyn Fn(&mut Declaration)); 9] = [
+    let table: [(Job, Change<'_>); 9] = [
         (of_group(volume("uploads")), &|all| all.volumes.push((dynamic.clone(), "web-1".to_owned()))),
         (of_group(volume("uploads")), &|all| all.hosts[0].volumes.push("uploads".to_owned())),
         (of_job(on("meta.ssd", "yes")), &|all| drop(all.hosts[0].meta.insert("ssd".to_owned(), "yes".to_owned()))),

@@ -5,7 +5,6 @@ mod remove;
 mod token;
 
 pub(super) use contents::{Subject, doomed, remains};
-pub(super) use remove::stop;
 
 use super::{client, connect::stated_namespace, problems, project};
 use crate::{

@@ -3,15 +3,12 @@
 use super::contents::{Subject, doomed, listing, names, remains};
 use crate::{
     args::{Global, app::RemoveArgs},
-    commands::{monitor::wait_until_stopped, origin, other_source, project, release, rollout::confirm, scripts},
-    output::{self, Progress, View},
+    commands::{other_source, project, release, rollout::confirm, scripts},
+    output::{self, View},
 };
 use anyhow::ensure;
-use floe_api::{ApiClient, route::endpoint};
-use floe_model::{
-    JobId,
-    release::{Release, ReleaseStatus},
-};
+use floe_api::route::endpoint;
+use floe_model::JobId;
 
 pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Result<View> {
     let selected = project::require(global, &args.app).await?;
@@ -44,26 +41,11 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
     }
     listing("  jobs", contents.jobs.iter().map(JobId::as_str)).print();
     ensure!(args.yes || confirm(&format!("Stop app {name:?}? Its data stays."))?, "cancelled");
-    let removal = stop(client, name).await?;
+    let removal = release::stop_app(client, name).await?;
     Ok(View::line(format!("Removed app {name:?}"))
         .then(listing("Kept the volumes", names(&contents.volumes).chain(names(&contents.shared_volumes))))
         .then(listing("Kept the variables", contents.variables.iter().map(String::as_str)))
         .then(stages)
         .then(View::line("Kept its releases and backups. A deploy brings it back on its data."))
         .then(View::line(format!("To delete the data: {}", release::hint(client, "app remove -delete-data", &removal)))))
-}
-
-/// Returns once no task of the app runs.
-pub(in crate::commands) async fn stop(client: &ApiClient, name: &str) -> anyhow::Result<Release> {
-    let mut removal = client.call(endpoint::RemoveApp(name.to_owned()), &[("person", origin::person())], &()).await?.value.release;
-    while removal.is_running() {
-        let query = [("number", removal.number.to_string()), ("index", removal.modify_index.to_string()), ("wait", "2s".to_owned())];
-        removal = client.call(endpoint::Release(name.to_owned()), &query, &()).await?.value;
-    }
-    ensure!(removal.status == ReleaseStatus::Successful, "the removal ended as {}: {}", removal.status, removal.description);
-    let mut progress = Progress::new();
-    for job in &removal.jobs {
-        wait_until_stopped(client, job.id.as_str(), &mut progress).await?;
-    }
-    Ok(removal)
 }

@@ -3,11 +3,13 @@
 mod cause;
 mod follow;
 mod recovery;
+mod removal;
 mod sites;
 mod steps;
 mod summary;
 
 pub(super) use follow::{Detail, follow};
+pub(super) use removal::stop_app;
 pub(super) use steps::{Report, await_data, await_deletion};
 pub(super) use summary::{summarize, target};
 

@@ -53,7 +53,7 @@ pub(in crate::commands) async fn delete_app(client: &ApiClient, app: &str, stops
     let contents = Contents::read(client, Some(app)).await?;
     client.call(endpoint::DeleteApp(app.to_owned()), &[("dry_run", "true".to_owned())], &()).await.context("nothing was removed")?;
     if stops_first {
-        crate::commands::app::stop(client, app).await?;
+        crate::commands::release::stop_app(client, app).await?;
     }
     contents.delete(client).await?;
     client.call(endpoint::DeleteApp(app.to_owned()), &[], &()).await.context("delete the emptied app")?;
