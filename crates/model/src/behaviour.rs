@@ -97,6 +97,8 @@ behaviours! {
     TmpfsOptions "tmpfs-options": Format since 16 => "A Compose `tmpfs` loses its `uid`, `gid` and `exec`.";
     CsiBackups "csi-backups": Format since 17 =>
         "CSI volumes have no backups, and `floe deploy -upgrade` dumps with the old image's tools.";
+    StoppedBackupBlocks "stopped-backup-blocks": Format since 17 =>
+        "After a job is renamed, the old job's `backup` block with `schedule = \"manual\"` still applies, so dumps fail until that job is purged.";
     DataSteps "data-steps": Format since 17 =>
         "The CLI carries out `deploy -upgrade`, `deploy -from` and deletions, so they end when it is killed, and each job places its volumes alone.";
     StageTokens "stage-tokens": Format since 17 =>

@@ -7,7 +7,7 @@ mod room;
 mod target;
 mod writers;
 
-pub use changes::data_left_behind;
+pub use changes::{data_left_behind, data_left_by_upgrade};
 pub(crate) use renames::expected_data;
 pub use restart::check_restart;
 pub use room::try_to_place;

@@ -9,6 +9,7 @@ use crate::{State, volume_holds::mounted_by, volume_operations::DataRefusal};
 use floe_model::{
     AllocId, Allocation, HostVolume, Job, JobKey, Namespace, NodeId, VolumeId,
     backup_policy::{BackupPolicy, DATABASES_SINCE},
+    behaviour::Behaviour,
     container::compose::is_compose,
     data_volume::DataVolume,
     disconnect::group_of,
@@ -310,11 +311,14 @@ impl State {
         Some(VolumeRef { namespace, kind, name, node_id: node.id.clone(), node_name, id: VolumeId::default() })
     }
 
-    /// The block that makes each volume's backups. Of several, a scheduled one applies, then that of the highest Compose rank, and then
-    /// that of the oldest job.
+    /// The block that makes each volume's backups. Of several, a scheduled one applies, then that of a job that is not stopped, then
+    /// that of the highest Compose rank, and then that of the oldest job.
     pub fn volume_policies(&self) -> Vec<(VolumeRef, VolumePolicy)> {
         let mut found: BTreeMap<VolumeKey, (VolumeRef, VolumePolicy)> = BTreeMap::new();
-        let rank = |policy: &VolumePolicy| (!policy.is_scheduled(), Reverse(policy.compose_rank()), policy.job.create_index);
+        // A renamed job leaves its stopped predecessor, in which no dump can run.
+        let is_stopped = |policy: &VolumePolicy| policy.job.stop && self.cluster_version() >= Behaviour::StoppedBackupBlocks.since();
+        let rank =
+            |policy: &VolumePolicy| (!policy.is_scheduled(), is_stopped(policy), Reverse(policy.compose_rank()), policy.job.create_index);
         for (volume, policy) in self.backup_blocks() {
             if found.get(&volume.key()).is_none_or(|(_, first)| rank(&policy) < rank(first)) {
                 found.insert(volume.key(), (volume, policy));

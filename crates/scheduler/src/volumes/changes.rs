@@ -14,7 +14,12 @@ const MAX_NAMED: usize = 5;
 
 /// One warning for each volume whose data the canonicalized `job` would stop using if registered. May do a dry run of the scheduler.
 pub fn data_left_behind(view: &State, job: &Job, now: Timestamp, seed: (u64, u64)) -> Vec<String> {
-    let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| changed_source_warning(view, job, group)).collect();
+    data_left_by_upgrade(view, job, None, now, seed)
+}
+
+/// The same, in a release that loads the data of the volume `upgraded` into its successor.
+pub fn data_left_by_upgrade(view: &State, job: &Job, upgraded: Option<&str>, now: Timestamp, seed: (u64, u64)) -> Vec<String> {
+    let mut lines: Vec<String> = job.task_groups.iter().flat_map(|group| changed_source_warning(view, job, group, upgraded)).collect();
     lines.extend(job.task_groups.iter().flat_map(|group| failover_warning(view, job, group)));
     lines.extend(job.task_groups.iter().filter_map(|group| super::renames::unused_data_warning(view, job, group)));
     lines.extend(job.task_groups.iter().filter_map(|group| unreported_node_warning(view, job, group)));
@@ -132,9 +137,10 @@ fn failover_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String
 }
 
 /// Warns if the group switches to a new volume from one that it wrote to before.
-fn changed_source_warning(view: &State, job: &Job, group: &TaskGroup) -> Option<String> {
+fn changed_source_warning(view: &State, job: &Job, group: &TaskGroup, upgraded: Option<&str>) -> Option<String> {
     let (stored, name) = (view.job(&job.key())?, alloc_name(&job.id, &group.name, 0));
-    let (old, new) = (DataVolume::all(stored, stored.group(&group.name)?, &name), DataVolume::all(job, group, &name));
+    let (mut old, new) = (DataVolume::all(stored, stored.group(&group.name)?, &name), DataVolume::all(job, group, &name));
+    old.retain(|volume| Some(volume.name.as_str()) != upgraded);
     let dumped = group.backup.as_ref().and_then(|block| block.dumped(group, &name));
     let mut restored = view.volume_statuses().filter(|status| status.restored.is_some() && status.volume.namespace == job.namespace);
     if dumped.is_some_and(|data| !old.contains(&data) && restored.any(|status| status.volume.is_named_by(&data))) {

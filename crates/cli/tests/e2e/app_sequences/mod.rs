@@ -130,7 +130,7 @@ fn a_restore_makes_the_missing_migration_due() {
 
 #[test]
 fn a_dump_is_restored_after_its_job_is_renamed() {
-    check("dumps: shop.deploy shop.backup shop.rename-database shop.deploy shop.restore shop.repeat");
+    check("dumps: shop.deploy shop.backup shop.rename-database shop.deploy shop.restore shop.repeat shop.backup");
 }
 
 #[test]

@@ -64,6 +64,10 @@ impl<'w> Operator<'w> {
         if action == "copy" && !self.prepare_copy(index) {
             return false;
         }
+        // An upgrade cannot also rename the database, which a rollback may have left under an earlier name.
+        if action == "reload" && self.subjects[index].may_repeat && !self.perform(index, "repeat", None) {
+            return false;
+        }
         let observe = |subjects: &[Subject]| subjects.iter().map(|subject| self.cluster.databases(&subject.project)).collect::<Vec<_>>();
         let mut before = observe(&self.subjects);
         if let Some(fault) = fault {
@@ -196,6 +200,7 @@ impl Subject {
             return Some(outcome);
         }
         assert_eq!(outcome.code, Some(if new.is_broken { 2 } else { 0 }), "a deploy has the wrong result: {outcome:#?}");
+        assert!(action != "reload" || !outcome.stderr.contains("is not copied"), "an upgrade warns of a loss: {outcome:#?}");
         let database = cluster.database(&new);
         assert!(new.is_broken || database.schema.contains(&new.version), "the data lacks its migration: {database:?} {outcome:#?}");
         let allowed = self.repetitions + usize::from(self.may_repeat || new.job != self.project.job);

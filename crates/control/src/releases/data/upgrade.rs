@@ -70,12 +70,13 @@ pub fn find<'a>(state: &'a State, deploy: &'a Deploy, name: &str) -> Result<Upgr
         ));
     }
     let successor = deploy.jobs.iter().find(|new| new.id == job.id);
+    let successor =
+        successor.ok_or_else(|| format!("the file lacks the job {:?}, which has the data: rename it in another deploy", job.id))?;
     let target = successor
-        .and_then(|new| dumped(new.group(&group.name)?))
+        .group(&group.name)
+        .and_then(dumped)
         .filter(|new| new.name != old.name && (new.is_named, new.is_csi) == (old.is_named, false));
-    let (successor, target) = successor
-        .zip(target)
-        .ok_or_else(|| format!("give the volume of job {:?} a new name in the file, and keep its backup block", job.id))?;
+    let target = target.ok_or_else(|| format!("give the volume of job {:?} a new name in the file, and keep its backup block", job.id))?;
     if exists(state, &deploy.namespace, &target) {
         return Err(format!("the {target} exists, and may be out of date: choose a name that is free, or delete that volume"));
     }

@@ -31,7 +31,7 @@ use floe_model::{
     data_volume::DataVolume,
     release::{JobRelease, RELEASES_SINCE, Release, ReleaseAction, ReleaseStatus, StepStatus::Skipped},
 };
-use floe_scheduler::volumes::{data_left_behind, second_writers};
+use floe_scheduler::volumes::{data_left_by_upgrade, second_writers};
 use floe_state::{
     Change, Command, Entry, Outcome, Stamp, State, Table,
     apps::{App, AppSource},
@@ -303,7 +303,10 @@ fn volume_warnings(ctx: &Ctx, ahead: &State, job: &Job) -> Result<Vec<String>, F
         return Ok(Vec::new());
     }
     let consensus = ctx.server()?.consensus();
-    Ok(run_blocking(|| [data_left_behind(ahead, job, consensus.now(), consensus.random()), second_writers(ahead, job)].concat()))
+    Ok(run_blocking(|| {
+        [data_left_by_upgrade(ahead, job, ctx.query.get("upgrade"), consensus.now(), consensus.random()), second_writers(ahead, job)]
+            .concat()
+    }))
 }
 
 fn registration(job: &Job) -> Command {
