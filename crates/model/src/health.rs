@@ -8,6 +8,7 @@ use crate::{
     alloc::{AllocDeploymentStatus, TaskPhase},
     container::compose::has_finished,
     group::HealthCheck,
+    phrase::Phrase,
     service::{CheckState, CheckStates, CheckStatus, ServiceValues},
 };
 use std::collections::BTreeMap;
@@ -137,7 +138,7 @@ impl<'a> Instance<'a> {
         let has_crashed = self.tasks.values().any(|task| task.restarts > 0);
         let check = self.worst_check();
         let (condition, reason) = match (self.status, self.stopped_task(), check) {
-            (AllocClientStatus::Pending, ..) => (Condition::Pending, "it is pending".to_owned()),
+            (AllocClientStatus::Pending, ..) => (Condition::Pending, self.awaited_input().unwrap_or_else(|| "it is pending".to_owned())),
             (AllocClientStatus::Running, Some(task), _) => (Condition::TaskDown, format!("task {task:?} is not running")),
             (AllocClientStatus::Running, None, Some((condition, _, check))) => {
                 (condition, format!("check {:?} of service {:?} is {}", check.name, check.service, check.status))
@@ -156,6 +157,13 @@ impl<'a> Instance<'a> {
         };
         let is_starting = is_unjudged && !has_crashed && !matches!(condition, Condition::Serving | Condition::Ended);
         Assessment { condition, is_starting, reason, check: check.filter(|(own, ..)| *own == condition).map(|(_, id, _)| id.clone()) }
+    }
+
+    /// What a task waits for, such as a variable that has not been set.
+    fn awaited_input(&self) -> Option<String> {
+        let mut last_events = self.tasks.values().filter_map(|task| task.events.last());
+        let (_, missing) = last_events.find_map(|event| event.display_message.split_once(Phrase::MissingInput.as_str()))?;
+        Some(format!("it waits for {missing}"))
     }
 
     /// A main task that does not run. A Compose service may finish, unless it has a route, whose visitors still need it.
@@ -233,6 +241,7 @@ pub fn verdict(wanted: u64, instances: &[Assessment]) -> Verdict {
     };
     let cause = missing.iter().filter(|own| own.is_starting == (health == Health::Starting)).min_by_key(|own| own.condition);
     let reason = match cause {
+        Some(own) if up == 0 => format!("no instance is up: {}", own.reason),
         Some(own) => format!("{up} of {wanted} instances are up; for another one, {}", own.reason),
         None if up > 0 && !takes_traffic => "all instances are standbys".to_owned(),
         None => format!("{up} of {wanted} instances are up, and no other is placed"),

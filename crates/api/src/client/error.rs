@@ -88,7 +88,12 @@ impl ApiError {
 
     /// Whether the agent is too old to have the route.
     pub fn is_unknown_route(&self) -> bool {
-        matches!(self, ApiError::Refused { status: 404, message, .. } if Phrase::NoSuchRoute.is_in(message))
+        match self {
+            ApiError::Refused { status: 404, message, .. } => Phrase::NoSuchRoute.is_in(message),
+            // The answer below a prefix that Nomad has, such as `/v1/volumes`.
+            ApiError::Refused { status: 501, message, .. } => Phrase::NoSuchRouteYet.is_in(message),
+            _ => false,
+        }
     }
 
     /// Whether the agent, or the cluster version, is too old for the request.

@@ -13,7 +13,7 @@ use crate::{
 use anyhow::ensure;
 use floe_api::{ApiClient, route::endpoint};
 use floe_model::{
-    app::namespace_of,
+    app::{STAGE_SEPARATOR, namespace_of},
     stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
 };
 
@@ -23,10 +23,23 @@ pub(super) async fn command(global: &Global, command: &StageCommand) -> anyhow::
     let client = &client(global)?;
     match (command, scope::stage_exists(client).await?) {
         (StageCommand::Remove { yes, .. }, true) => remove(global, client, name, *yes).await,
-        (StageCommand::Remove { .. }, false) => Ok(View::line(format!("There is no stage {name:?}"))),
+        (StageCommand::Remove { .. }, false) => absent(global, client, name).await,
         (_, true) => Ok(View::line(format!("Stage {name:?} already exists"))),
         (_, false) => scope::create(global, client, &Vec::new()).await.map(|()| View::default()),
     }
+}
+
+/// Outside an app's directory, the command looks only among the stages of unnamed apps, so it names those of that name that apps have.
+async fn absent(global: &Global, client: &ApiClient, name: &str) -> anyhow::Result<View> {
+    let all = if global.named_app.is_none() { client.call(endpoint::Namespaces, &[], &()).await?.value } else { Vec::new() };
+    for stage in all.iter().filter(|namespace| namespace.meta.contains_key(STAGE_KEY)).map(|namespace| namespace.name.as_str()) {
+        if let Some((app, _)) = stage.split_once(STAGE_SEPARATOR).filter(|(_, own)| *own == name) {
+            output::warning(&format!(
+                "app {app:?} keeps its stage {name:?}: repeat this in its directory, or run floe app remove -delete-data -namespace {stage} {app}"
+            ));
+        }
+    }
+    Ok(View::line(format!("There is no stage {name:?}")))
 }
 
 async fn list(global: &Global) -> anyhow::Result<View> {

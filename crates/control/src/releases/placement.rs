@@ -12,6 +12,7 @@ use floe_model::{
     data_volume::{DataVolume, Mobility, shared_volumes},
     host_volume::VolumeClaim,
     ids::{alloc_index, alloc_name},
+    release::StepStatus,
     stage::written_volumes,
     volume_operation::{VolumeKind, VolumeRef},
 };
@@ -154,26 +155,73 @@ fn wanted_node(state: &State, jobs: &[Job], now: Timestamp) -> Option<NodeId> {
     running.map(|alloc| alloc.node_id.clone()).or_else(|| try_to_place(state, jobs.iter().find(has_affinities)?, None, now)?.1)
 }
 
+/// The first node that fits the jobs of several units together. Each unit has its jobs and its possible nodes.
+fn node_for_all<'n>(state: &State, choices: &[(Vec<Job>, Vec<&'n Node>)], now: Timestamp) -> Option<&'n NodeId> {
+    let ((_, nodes), others) = choices.split_first().filter(|(_, others)| !others.is_empty())?;
+    let common = nodes.iter().filter(|node| others.iter().all(|(_, own)| own.iter().any(|other| other.id == node.id)));
+    let fits = |node: &&&Node| choices.iter().try_fold(state.clone(), |before, (jobs, _)| try_on(&before, jobs, node, now)).is_some();
+    common.take(MAX_TRIES).find(fits).map(|node| &node.id)
+}
+
+/// The state with the jobs that other apps' releases are yet to start on their new volumes. A fill takes minutes, and its node must still
+/// have room afterwards.
+pub fn with_awaited_jobs(state: &State, namespace: &Namespace, app: &str, now: Timestamp) -> State {
+    let mut ahead = state.clone();
+    for release in state.releases().filter(|other| other.is_running() && (&other.namespace, other.app.as_str()) != (namespace, app)) {
+        let waiting = release.jobs.iter().filter(|job| job.status == StepStatus::Waiting).filter_map(|job| job.spec.as_ref());
+        for job in waiting.filter(|job| !job.job_type.is_batch()) {
+            let planned = written_volumes([job])
+                .into_iter()
+                .filter_map(|data| Some((release.new_volumes.iter().find(|new| new.is_named_by(&data))?, data)));
+            let (places, volumes): (Vec<_>, Vec<_>) = planned.unzip();
+            let groups = job
+                .task_groups
+                .iter()
+                .filter(|group| volumes.iter().any(|volume| uses(job, group, volume)))
+                .map(|group| (job, group))
+                .collect();
+            let mut jobs = Unit { volumes, groups }.jobs();
+            // Only the resources count. A job that mounts the volume would wait for its fill.
+            jobs.iter_mut().flat_map(|job| &mut job.task_groups).flat_map(|group| &mut group.tasks).for_each(|task| task.config.clear());
+            let after = places.first().and_then(|new| try_on(&ahead, &jobs, state.node(&new.node_id)?, now));
+            ahead = after.unwrap_or(ahead);
+        }
+    }
+    ahead
+}
+
 /// Places the deploy's new volumes. Those that the release's steps make need a node even if none has room. The new volume of
 /// an upgrade is `fixed` beside the old one, and takes along those that share a group with it.
 pub fn place(state: &State, deploy: &Deploy, made: &[(DataVolume, Content)], fixed: Option<&VolumeRef>, now: Timestamp) -> Placement {
-    let (mut ahead, mut placement) = (state.clone(), Placement::default());
-    let units = units(state, deploy, made);
-    let preferred = if units.is_empty() { Vec::new() } else { preferred_nodes(state, &deploy.namespace, &deploy.app) };
-    for unit in units {
-        let (jobs, mut nodes) = (unit.jobs(), preferred.clone());
-        let needed: Vec<_> = made.iter().filter(|(volume, _)| unit.volumes.contains(volume)).collect();
-        let fixed = fixed.filter(|fixed| {
+    let (units, mut placement) = (units(state, deploy, made), Placement::default());
+    if units.is_empty() {
+        return placement;
+    }
+    let (mut ahead, preferred) =
+        (with_awaited_jobs(state, &deploy.namespace, &deploy.app, now), preferred_nodes(state, &deploy.namespace, &deploy.app));
+    let needed_by = |unit: &Unit<'_>| made.iter().filter(|(volume, _)| unit.volumes.contains(volume)).collect::<Vec<_>>();
+    let fixed_for = |unit: &Unit<'_>| {
+        fixed.filter(|fixed| {
             unit.groups.iter().any(|(job, group)| written_volumes([*job]).iter().any(|own| fixed.is_named_by(own) && uses(job, group, own)))
-        });
+        })
+    };
+    let candidates = |unit: &Unit<'_>| {
+        let (jobs, needed, fixed, mut nodes) = (unit.jobs(), needed_by(unit), fixed_for(unit), preferred.clone());
         nodes.retain(|node| fixed.is_none_or(|fixed| fixed.node_id == node.id));
         nodes.retain(|node| needed.iter().all(|wanted| can_make(state, &deploy.namespace, wanted, node)));
         for (job, group) in jobs.iter().flat_map(|job| job.task_groups.iter().map(move |group| (job, group))) {
             let mut is_feasible = feasibility_filter(job, group);
             nodes.retain(|node| is_feasible(node));
         }
-        let wanted = wanted_node(&ahead, &jobs, now);
-        nodes.sort_by_key(|node| (wanted.as_ref() != Some(&node.id), placement.volumes.iter().all(|own| own.node_id != node.id)));
+        (jobs, nodes)
+    };
+    let choices: Vec<_> = units.iter().map(candidates).collect();
+    let home = node_for_all(&ahead, &choices, now);
+    for (unit, (jobs, mut nodes)) in units.iter().zip(choices) {
+        let (needed, fixed, wanted) = (needed_by(unit), fixed_for(unit), wanted_node(&ahead, &jobs, now));
+        nodes.sort_by_key(|node| {
+            (wanted.as_ref() != Some(&node.id), home != Some(&node.id), placement.volumes.iter().all(|own| own.node_id != node.id))
+        });
         let fitting = nodes.iter().take(MAX_TRIES).find_map(|node| Some((*node, try_on(&ahead, &jobs, node, now)?)));
         let node = match (fitting, nodes.first().zip(needed.first())) {
             (Some((node, after)), _) => {

@@ -6,6 +6,7 @@ use floe_model::{
     Job,
     behaviour::Behaviour,
     data_volume::{DataVolume, Mobility},
+    host_volume::VolumeClaim,
     ids::short,
     phrase::Phrase,
     problem::Severity,
@@ -13,6 +14,7 @@ use floe_model::{
 };
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 pub(super) fn check(state: &State) -> Vec<Finding> {
     // A new problem would change the exit code of an older cluster's health scripts.
@@ -45,10 +47,14 @@ fn split_between_jobs(state: &State) -> Vec<Finding> {
             "Copy the files of {:?} from node {} to node {}. The command then gives up its copy, and starts it beside the other job.",
             other.job_id, other.node_name, first.node_name
         );
-        let mut command = format!("floe volume claim delete -namespace {} {}", job.namespace, short(&other.id));
-        if state.alloc(&other.alloc_id).is_some_and(|alloc| !alloc.is_terminal()) {
-            command += &format!(" && floe alloc stop -namespace {} {}", job.namespace, other.alloc_id.short());
-        }
+        // Any claim that is left, even that of an instance that a lower count has removed, would bring the job back to its copy.
+        let is_of_copy =
+            |claim: &&Arc<VolumeClaim>| !claim.released && (&claim.volume_name, &claim.node_id) == (&other.volume_name, &other.node_id);
+        let claims: Vec<_> = state.claims_of_job(&other.job_key()).filter(is_of_copy).collect();
+        let deletions = claims.iter().map(|claim| format!("floe volume claim delete -namespace {} {}", job.namespace, short(&claim.id)));
+        let running = claims.iter().filter_map(|claim| state.alloc(&claim.alloc_id)).filter(|alloc| !alloc.is_terminal());
+        let stops = running.map(|alloc| format!("floe alloc stop -namespace {} {}", job.namespace, alloc.id.short()));
+        let command = deletions.chain(stops).collect::<Vec<_>>().join(" && ");
         let cause = format!(
             "They are on the nodes {} and {}, so a file that one job stores is missing in the other.",
             first.node_name, other.node_name

@@ -53,7 +53,7 @@ pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> V
 /// Where the other writers of a shared volume are.
 fn shared_copy<'a>(view: &'a State, job: &Job, volume: &DataVolume) -> Option<&'a VolumeClaim> {
     let claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim) && !claim.released);
-    claims.min_by_key(|claim| (claim.job_id != job.id, alloc_index(&claim.alloc_name))).map(|claim| &**claim)
+    claims.min_by_key(|claim| (claim.job_id != job.id, alloc_index(&claim.alloc_name), claim.create_index)).map(|claim| &**claim)
 }
 
 /// Where a named volume that is new to `pending` already is: with another job of its app, or where a restore has put its only copy.

@@ -158,6 +158,7 @@ impl Deploy<'_> {
             planned.plans.iter().filter(|(_, plan)| !plan::has_changes(plan)).map(|(id, _)| id.as_str().into()).collect();
         let detail = if args.verbose { Detail::Verbose } else { Detail::Brief };
         Ok(Attempt::Ended(if args.detach {
+            release::way_back(client, &release).await.into_iter().for_each(output::line);
             release::detached(client, &release).print()
         } else {
             release::follow(client, release, detail, &unchanged, report).await?
@@ -241,5 +242,6 @@ async fn start(client: &ApiClient, request: &ReleaseRequest, query: &Query, plan
     if started.is_existing {
         output::line("A release with the same jobs is already running.");
     }
+    release::changed_places(&planned.release, &started.release).print();
     Ok(started.release)
 }

@@ -17,7 +17,7 @@ use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::{
     EvalStatus, JobId,
     behaviour::Behaviour,
-    data_step::{DataStatus, DataStep},
+    data_step::{DataAction, DataStatus, DataStep},
     release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
 };
 use std::{
@@ -103,6 +103,8 @@ pub(super) async fn aftermath(client: &ApiClient, release: &Release) -> View {
         "Its work on the data is undone, and the jobs that it stopped start again. Fix the cause, and repeat the command.".to_owned()
     } else if release.jobs.iter().any(|job| job.status == StepStatus::Unknown) {
         format!("Check the data. Then run the migration again with: {}", hint(client, "releases retry", release))
+    } else if restarts_jobs(release) {
+        "The database stays upgraded, and the jobs that failed or did not start return to their earlier version. Fix the cause, and deploy again.".to_owned()
     } else if release.jobs.iter().any(|job| job.is_migration() && !job.status.is_done()) || release.number == 1 {
         "Fix the cause, and deploy again.".to_owned()
     } else if release.restores != 0 {
@@ -116,8 +118,17 @@ pub(super) async fn aftermath(client: &ApiClient, release: &Release) -> View {
         .then(outage(client, release).await.into_iter().map(View::line).collect())
 }
 
+/// Whether the release is an upgrade that has ended early, and so starts the jobs that it stopped. They are down only for a moment.
+fn restarts_jobs(release: &Release) -> bool {
+    matches!(release.status, ReleaseStatus::Failed | ReleaseStatus::Cancelled)
+        && release.step(DataAction::StopWriters).is_some_and(|stop| matches!(stop.status, DataStatus::Complete | DataStatus::Undone))
+}
+
 /// Names the jobs that the release leaves down, and the command that repairs them.
 async fn outage(client: &ApiClient, release: &Release) -> Option<String> {
+    if restarts_jobs(release) {
+        return None;
+    }
     let app = match client.call(endpoint::App(release.app.clone()), &[], &()).await {
         Ok(app) => app.value,
         Err(error) if error.is_not_found() => return None,
@@ -189,6 +200,7 @@ impl<'a> Follower<'a> {
             let next = patiently(read, |error| self.progress.println(&format!("  waiting for the cluster: {error}"))).await?.value;
             release = next;
         }
+        steps::way_back(client, &release).await.iter().for_each(|line| self.progress.println(line));
         let (number, reason) = (release.number, &release.description);
         match release.status {
             ReleaseStatus::Running => {}

@@ -10,7 +10,8 @@ mod summary;
 
 pub(super) use follow::{Detail, follow};
 pub(super) use removal::stop_app;
-pub(super) use steps::{Report, await_data, await_deletion};
+pub(super) use steps::{Report, await_data, await_deletion, way_back};
+pub(super) use summary::changed_places;
 pub(super) use summary::{summarize, target};
 
 use super::{

@@ -105,8 +105,11 @@ pub(in crate::commands) async fn await_data(client: &ApiClient, release: Release
         return Ok(release);
     }
     let is_upgrade = release.step(DataAction::StopWriters).is_some();
-    let outcome =
-        if is_upgrade { "nothing was upgraded, and the jobs that the release stopped start again" } else { "nothing was deployed" };
+    let outcome = |release: &Release| match release.step(DataAction::StopWriters) {
+        Some(stop) if stop.start_index > 0 => "nothing was upgraded, and the jobs that the release stopped start again",
+        Some(_) => "nothing was upgraded",
+        None => "nothing was deployed",
+    };
     let goes_on = format!("the servers go on with the release: follow it with `{}`", hint(client, "releases status -monitor", &release));
     let is_over = |release: &Release| if release.is_running() { release.is_prepared() } else { !release.is_undoing() };
     let mut signals = Signals::new().context("watch for signals")?;
@@ -118,15 +121,12 @@ pub(in crate::commands) async fn await_data(client: &ApiClient, release: Release
                 bail!("{cause}, but {goes_on}");
             }
             client.call(endpoint::CancelRelease(release.app), &[], &()).await.with_context(|| format!("{cause}, but {goes_on}"))?;
-            bail!("{outcome}: {cause}");
+            bail!("{}: {cause}", outcome(&current));
         }
     };
     signals.exit_on_termination();
     if !ended.is_running() && !ended.is_prepared() && ended.jobs.iter().all(|job| job.submit_index == 0) {
-        return Err(failure(client, &ended).await.context(outcome));
-    }
-    if is_upgrade {
-        way_back(client, &ended).await;
+        return Err(failure(client, &ended).await.context(outcome(&ended)));
     }
     Ok(ended)
 }
@@ -163,8 +163,10 @@ async fn failure(client: &ApiClient, release: &Release) -> anyhow::Error {
     anyhow::anyhow!(details.unwrap_or(ending))
 }
 
-async fn way_back(client: &ApiClient, release: &Release) {
-    let Some(fill) = release.steps.iter().rfind(|step| step.action == DataAction::Fill) else { return };
+/// How to return to the old volume, if the release is an upgrade that has not been undone.
+pub(in crate::commands) async fn way_back(client: &ApiClient, release: &Release) -> Option<String> {
+    release.step(DataAction::StopWriters)?;
+    let fill = release.steps.iter().rfind(|step| step.action == DataAction::Fill).filter(|fill| fill.status == DataStatus::Complete)?;
     let app = client.call(endpoint::App(release.app.clone()), &[], &()).await;
     // Without a number, a rollback goes to the last good release, which is the same one for now.
     let to = app
@@ -175,7 +177,7 @@ async fn way_back(client: &ApiClient, release: &Release) {
         .unwrap_or_default();
     let back = hint(client, &format!("rollback {to}-leave {}", output::quote(&fill.volume.name)), release);
     let old = fill.source.as_ref().map_or("", |source| &source.name);
-    output::line(format!("The volume {old:?} stays. To go back to it, without the later writes: {back}"));
+    Some(format!("The volume {old:?} stays. To go back to it, without the later writes: {back}"))
 }
 
 /// The signals with which a person or a terminal ends a command.

@@ -62,6 +62,13 @@ fn data(planned: &ReleaseResponse) -> View {
     places.chain(stop.map(View::line)).collect()
 }
 
+/// The new volumes that go to another node than the plan said, because another app was deployed since.
+pub(in crate::commands) fn changed_places(planned: &Release, started: &Release) -> View {
+    let moved =
+        started.new_volumes.iter().filter(|new| planned.new_volumes.iter().any(|old| old.name == new.name && old.node_id != new.node_id));
+    moved.map(|new| View::line(format!("Data on node {} instead: {} (new)", new.node_name, new.name))).collect()
+}
+
 /// As in `update Config, Env; replace 2`.
 fn changes(plan: &JobPlanResponse) -> String {
     fn names<'a>(fields: &'a [FieldDiff], objects: &'a [ObjectDiff]) -> impl Iterator<Item = &'a str> {

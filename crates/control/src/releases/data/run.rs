@@ -3,15 +3,16 @@
 use super::{data_command, removal, run, set, writers};
 use crate::volumes::{
     backup::{backup_of, with_rest_of_set},
-    error_without_output,
     fetch::{self, FETCH_TIMEOUT, Fetch},
     operation::RELEASE_STALL_TIMEOUT,
+    quotes_command,
     select::capable_node,
 };
 use floe_model::{
     Timestamp,
     backup_policy::Consistency,
     data_step::{DataAction, DataStatus, DataStep},
+    ids::short,
     release::Release,
     volume_operation::{DataOperation, OperationPhase, OperationStatus, VolumeRef},
 };
@@ -177,7 +178,15 @@ impl Turn<'_> {
             }
             OperationStatus::Canceled if self.step.is_preparation() => self.becomes(DataStatus::Failed, "its operation was cancelled"),
             OperationStatus::Canceled => self.fails("its operation was cancelled"),
-            OperationStatus::Failed => self.fails(error_without_output(&operation.error, operation.failed_phase)),
+            // The undo deletes a volume that was being filled, so only the operation keeps the command's output.
+            OperationStatus::Failed => match operation.failed_phase.filter(|phase| quotes_command(*phase)) {
+                Some(phase) => self.fails(format!(
+                    "the {phase} command failed; floe volume operation status -namespace {} {} shows why",
+                    self.step.volume.namespace,
+                    short(&operation.id)
+                )),
+                None => self.fails(&operation.error),
+            },
         }
     }
 }

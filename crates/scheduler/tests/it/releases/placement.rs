@@ -97,6 +97,7 @@ fn new_volumes_go_together_where_their_jobs_fit() {
         (vec![writer("db", 1, 4_000, &["db"]), migration], "db@n2"),
         (vec![writer("a", 1, 4_500, &["one"]), writer("b", 1, 4_500, &["two"])], "one@n1 two@n2"),
         (vec![writer("a", 1, 100, &["one", "two"]), on(writer("b", 1, 100, &["two"]), "n3")], "one@n3 two@n3"),
+        (vec![writer("a", 1, 3_000, &["one"]), writer("b", 1, 3_000, &["two"])], "one@n2 two@n2"),
         (vec![writer("etcd", 3, 100, &["own"])], ""),
         (vec![on(writer("a", 1, 100, &["one"]), "n1"), on(writer("b", 1, 100, &["one"]), "n2")], ""),
         (vec![writer("huge", 1, 9_000, &["db"])], ""),
@@ -117,6 +118,23 @@ fn apps_are_spread_and_no_existing_job_moves() {
     w.register(&on(writer("old", 1, 100, &[]), "n1"));
     w.process_due_evals();
     assert_eq!(places(&w, &request("old", vec![writer("old", 1, 100, &["cache"])])), "cache@n1");
+}
+
+#[test]
+fn a_new_app_leaves_room_for_one_whose_volume_is_not_ready() {
+    use floe_model::data_step::{DataAction, DataStep};
+    let mut w = three_nodes();
+    let big = request("big", vec![writer("big", 1, 6_000, &["big-data"])]);
+    let new_volumes = placement::place(&w.state, &big, &[], None, w.now).volumes;
+    let steps = vec![DataStep::new(DataAction::Create, new_volumes[0].clone())];
+    w.run(releases::begin(&w.state, Release { new_volumes, steps, ..releases::deploy(&w.state, &big).unwrap() }).unwrap().into());
+    for app in ["b", "c"] {
+        begin(&mut w, &request(app, vec![writer(app, 1, 100, &[&format!("{app}-data")])]));
+    }
+    w.process_due_evals();
+    assert_eq!(nodes(&w, &["big", "b", "c"]), "n2 n3");
+    assert_eq!(places(&w, &request("small", vec![writer("small", 1, 100, &["data"])])), "data@n1");
+    assert_eq!(places(&w, &request("large", vec![writer("large", 1, 4_000, &["data"])])), "data@n2");
 }
 
 #[test]

@@ -24,8 +24,10 @@ pub(in crate::http) async fn compose_nodes(ctx: &Ctx) -> Result<Reply, Failure> 
     response.nodes = state.nodes().filter(|node| namespace.allows_pool(&node.node_pool)).map(|node| reduced(node)).collect();
     let (own, app) = (ctx.query.namespace(), ctx.query.get("app").unwrap_or_default());
     let preferred = if state.keeps_old(Behaviour::DataSteps) { Vec::new() } else { placement::preferred_nodes(&state, &own, app) };
+    let now = ctx.server()?.now();
+    let ahead = crate::http::page::run_blocking(|| placement::with_awaited_jobs(&state, &own, app, now));
     for node in preferred.into_iter().filter(|node| namespace.allows_pool(&node.node_pool)) {
-        let used = state.usage_of_node(&node.id).map_or(0, |usage| usage.amounts().memory_mb);
+        let used = ahead.usage_of_node(&node.id).map_or(0, |usage| usage.amounts().memory_mb);
         response.free_memory_mb.insert(node.name.clone(), node.capacity().memory_mb - used);
         response.preferred.push(node.name.clone());
     }

@@ -58,6 +58,11 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
+    /// Whether it chooses nodes, and is quick to repeat. Steps may need a listing of the repository.
+    pub(super) fn only_places(&self) -> bool {
+        !self.new_volumes.is_empty() && self.steps.is_empty()
+    }
+
     pub(super) fn add_to(&self, release: Release) -> Release {
         Release { steps: self.steps.clone(), new_volumes: self.new_volumes.clone(), ..release }
     }

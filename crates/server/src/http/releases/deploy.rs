@@ -33,11 +33,19 @@ use floe_state::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Apps that are deployed at once take turns, or each would find the same node to be the emptiest.
+static PLACEMENT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let state = linearizable(ctx.server()?).await?;
     let admitted = admit(ctx, &state, Operation::Register, read(ctx, &state, decode(ctx)?)?)?;
     let yields = ctx.query.flag("yield").map_err(Failure::bad)?;
-    let prepared = data::prepare(ctx, &state, &admitted.deploy).await?;
+    let mut prepared = data::prepare(ctx, &state, &admitted.deploy).await?;
+    let mut _turn = None;
+    if prepared.only_places() {
+        _turn = Some(PLACEMENT.lock().await);
+        prepared = data::prepare(ctx, &linearizable(ctx.server()?).await?, &admitted.deploy).await?;
+    }
     commit(ctx, [admitted.warnings.clone(), prepared.warnings.clone()].concat(), |state| {
         let new = prepared.add_to(admitted.release(state)?);
         check_backups(ctx, state, &new)?;
