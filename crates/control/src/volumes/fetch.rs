@@ -3,7 +3,8 @@
 
 use super::facts::worked_on;
 use floe_model::{
-    AllocClientStatus, Job, Nanos, Node, Task, TaskGroup,
+    AllocClientStatus, Allocation, Job, Nanos, Node, Task, TaskGroup,
+    alloc::TaskPhase,
     console::{self, CONSOLE_ATTRIBUTE, CONSOLE_INFIX},
     data_step::{DATA_STEPS_SINCE, DataAction},
     ids::short,
@@ -41,16 +42,19 @@ pub enum Fetch {
 
 /// The job that fetches for `groups` of `job` on a node; `None` if they need nothing, or the node is too old. `owner` makes its ID unique.
 pub fn plan(job: &Job, groups: &[&TaskGroup], node: &Node, owner: &str) -> Option<Job> {
-    let (mut fetcher, mut copies) = (None, Vec::new());
+    let (mut fetcher, mut copies) = (None, Vec::<TaskGroup>::new());
     for group in groups.iter().filter(|_| node.attributes.contains_key(CONSOLE_ATTRIBUTE)) {
         for task in group.tasks.iter().filter(|task| task.needs_fetch()) {
             let mut reduced = console::reduce(job, group, task);
             for mut copy in reduced.task_groups.drain(..) {
-                copy.name = format!("{}-{}", group.name, copies.len());
                 (copy.volumes, copy.services, copy.constraints) = Default::default();
                 copy.networks = vec![NetworkResource { mode: "none".to_owned(), ..NetworkResource::default() }];
                 copy.tasks.iter_mut().for_each(keep_sources);
-                copies.push(copy);
+                // The names of the group and the task decide which variables it may read.
+                match copies.last_mut().filter(|last| last.name == copy.name) {
+                    Some(last) => last.tasks.append(&mut copy.tasks),
+                    None => copies.push(copy),
+                }
             }
             fetcher = Some(reduced);
         }
@@ -64,7 +68,7 @@ pub fn plan(job: &Job, groups: &[&TaskGroup], node: &Node, owner: &str) -> Optio
 
 /// Drops what could keep a copy of the task from starting, although the node has its image.
 fn keep_sources(task: &mut Task) {
-    (task.volume_mounts, task.artifacts, task.constraints) = Default::default();
+    (task.volume_mounts, task.artifacts, task.constraints, task.leader) = Default::default();
     task.resources = Some(Resources { cpu: Some(1), memory_mb: Some(MEMORY_MB), ..Resources::default() });
     if runs_images(&task.driver) {
         task.config.retain(|key, _| KEPT_KEYS.contains(&key.as_str()));
@@ -73,6 +77,11 @@ fn keep_sources(task: &mut Task) {
     let is_interpolated =
         ["image", "auth", "packages"].iter().filter_map(|key| task.config.get(*key)).any(|value| value.to_string().contains("${"));
     task.templates.retain(|_| is_interpolated);
+}
+
+/// An allocation runs as soon as one task does, while another may still be pulling.
+fn has_started(alloc: &Allocation) -> bool {
+    alloc.client_status != AllocClientStatus::Pending && alloc.task_states.unpack().values().all(|task| task.state != TaskPhase::Pending)
 }
 
 /// How far the planned `jobs` are.
@@ -96,7 +105,7 @@ pub fn progress(state: &State, jobs: &[Job]) -> Fetch {
         }
         // A node without room for an idle task has none for the real one either, which has a better message for that.
         let lacks_room = state.open_evals_of_job(&key).any(|eval| !eval.failed_tg_allocs.is_empty());
-        let started = allocs().filter(|alloc| alloc.client_status != AllocClientStatus::Pending).count();
+        let started = allocs().filter(|alloc| has_started(alloc)).count();
         if started == job.task_groups.len() || (lacks_room && started == allocs().count()) {
             due.push(Command::DeregisterJob { key: key.clone(), purge: false, no_shutdown_delay: true });
         } else {

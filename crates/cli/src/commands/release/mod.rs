@@ -169,7 +169,8 @@ fn describe(release: &Release) -> View {
     let backups =
         table(["Volume", "Backup"], &release.backups, |b| row![b.volume.to_string(), or_dash(&output::id(&b.snapshot_id, false))]);
     let steps = table(["Step", "Status", "Note"], &release.steps, |step| {
-        row![step.purpose(), output::status(step.status.as_str()), step.description]
+        let is_left_out = step.status == floe_model::data_step::DataStatus::Waiting && !release.is_running();
+        row![step.purpose(), output::status(if is_left_out { "not started" } else { step.status.as_str() }), step.description]
     });
     keys.without_empty_values().then(steps.titled_if_any("Data")).then(jobs.titled("Jobs")).then(backups.titled_if_any("Backups"))
 }

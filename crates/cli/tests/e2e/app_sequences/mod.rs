@@ -138,6 +138,11 @@ fn a_killed_upgrade_or_copy_goes_on_with_all_data_in_one_place() {
     check("shop dumps three: shop.deploy shop.reload~cli@2000 shop-qa.copy~cli@1000 shop.reload~leader@2500 shop.delete~cli@300!");
 }
 
+#[test]
+fn a_compose_project_with_a_secret_is_upgraded() {
+    check("dumps: wiki.deploy wiki.reload");
+}
+
 mod slow {
     use super::{generate, run};
     use std::{env, panic::catch_unwind, sync::Mutex, thread};

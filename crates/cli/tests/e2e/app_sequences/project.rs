@@ -147,12 +147,13 @@ impl Project {
         let line = if self.is_named { format!("x-floe: {{ app: {name} }}") } else { String::new() };
         let backup = if self.has_dumps { format!("{{ schedule: manual, dump: '{DUMP}', load: '{LOAD}' }}") } else { "false".to_owned() };
         let site_mark = if extra.contains("environment") { String::new() } else { format!("environment: [MARK={mark}],") };
+        let secret = if self.has_dumps { ", DB_PASSWORD=tiger" } else { "" };
         let base = format!("image: '{image}', init: true");
         let migration = self.migration();
         format!(
             "{line}
 services:
-  {job}: {{ {base}, restart: always, command: ['{DATABASE}'], environment: [MARK={mark}], volumes: ['{volume}:{path}'],
+  {job}: {{ {base}, restart: always, command: ['{DATABASE}'], environment: [MARK={mark}{secret}], volumes: ['{volume}:{path}'],
     x-floe: {{ backup: {backup} }} }}
   migrate: {{ {base}, command: ['{migration}'], depends_on: [{job}], volumes: ['{volume}:/data'] }}
   web: {{ {base}, restart: always, command: [exec sleep 1000{version}], {site_mark} tmpfs: [/data],
