@@ -140,7 +140,7 @@ impl Subject {
         let versions = [cluster.sites(&self.project), vec![new.version]].concat();
         fault.strike(cluster, &new, &self.arguments(action));
         if action == "delete" && cluster.sh(&new, "floe app status").code == Some(1) {
-            self.rows = None;
+            (self.rows, self.backup) = (None, None);
         }
         if was_serving && !is_removal {
             let serves = || matches!(cluster.sites(&new)[..], [version] if versions.contains(&version));
