@@ -5,21 +5,23 @@ use crate::{cluster::leader, command::Running, world::eventually};
 use nix::sys::signal::Signal;
 use std::{thread, time::Duration};
 
-/// Written as `cli@300` or `leader@1200`, with the milliseconds after the command's start.
+/// Written as `cli@300` or `leader@1200`, with the milliseconds after the command's start. `retry@300` kills the CLI too, and leaves
+/// no time before the command is repeated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fault {
     kills_leader: bool,
+    pub(super) is_hasty: bool,
     delay: Duration,
 }
 
 impl Fault {
     pub(super) fn parse(text: &str) -> Self {
         let (victim, delay) = text.split_once('@').unwrap();
-        assert!(["cli", "leader"].contains(&victim), "unknown fault {text:?}");
-        Self { kills_leader: victim == "leader", delay: Duration::from_millis(delay.parse().unwrap()) }
+        assert!(["cli", "leader", "retry"].contains(&victim), "unknown fault {text:?}");
+        Self { kills_leader: victim == "leader", is_hasty: victim == "retry", delay: Duration::from_millis(delay.parse().unwrap()) }
     }
 
-    /// Runs `floe ARGUMENTS` with the fault. Returns once the servers have nothing left to do.
+    /// Runs `floe ARGUMENTS` with the fault. Unless that is hasty, returns once the servers have nothing left to do.
     pub(super) fn strike(self, cluster: &Cluster<'_>, project: &Project, arguments: &str) {
         cluster.sh(project, "true").ok();
         let command = Running::start(cluster.script(project, &format!("exec $FLOE {arguments}")));
@@ -32,6 +34,9 @@ impl Fault {
             command.signal(Signal::SIGKILL);
         }
         command.wait();
+        if self.is_hasty {
+            return;
+        }
         // A request that the command has sent may still arrive.
         thread::sleep(Duration::from_millis(500));
         eventually("no release or volume operation is under way", || is_idle(cluster).filter(|is_idle| *is_idle));

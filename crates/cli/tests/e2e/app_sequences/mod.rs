@@ -7,7 +7,8 @@
 //! - after a fault, and without further commands, the app serves its old or its new release, on its data.
 //!
 //! A sequence is written as `shop wiki: shop.deploy blog-qa.rollback shop.reload~cli@300`. The apps before the colon are named in their
-//! files; `dumps` there gives the databases dumps, and `three` the cluster three nodes. An action with a fault is then repeated without.
+//! files; `dumps` there gives the databases dumps, `worker` the sites workers, and `three` the cluster three nodes.
+//! An action with a fault is then repeated without.
 
 mod fault;
 mod operator;
@@ -29,7 +30,7 @@ fn generate(seed: u64, length: usize) -> String {
     let mut named: Vec<_> = SUBJECTS[..3].iter().copied().filter(|_| below(2) == 0).collect();
     let has_backups = below(3) > 0;
     let has_dumps = has_backups && below(3) > 0;
-    named.extend(has_dumps.then_some("dumps").into_iter().chain(["three"]));
+    named.extend(has_dumps.then_some("dumps").into_iter().chain((below(2) == 0).then_some("worker")).chain(["three"]));
     let is_usable = |name: &str| (has_backups || !["backup", "restore", "copy"].contains(&name)) && (has_dumps || name != "reload");
     let choices: Vec<_> = ACTIONS.iter().filter(|(name, _)| is_usable(name)).flat_map(|(name, weight)| vec![*name; *weight]).collect();
     let subjects = [&SUBJECTS[..3], &[SUBJECTS[3 + below(3)]]].concat();
@@ -38,7 +39,8 @@ fn generate(seed: u64, length: usize) -> String {
         let subject = subjects[if action == "copy" { 3 } else { below(4) }];
         let is_long = ["reload", "copy"].contains(&action);
         let is_disturbed = DISTURBED.contains(&action) && below(4) < if is_long { 3 } else { 1 };
-        let fault = format!("~{}@{}", ["cli", "leader"][below(2)], below(if is_long { 8_000 } else { 2_500 }));
+        let fault =
+            format!("~{}@{}", ["cli", "leader", "retry"][below(if is_long { 3 } else { 2 })], below(if is_long { 6_000 } else { 2_500 }));
         format!("{subject}.{action}{}", if is_disturbed { &fault } else { "" })
     };
     let actions: Vec<_> = (0..length).map(|_| word()).collect();
@@ -56,7 +58,7 @@ fn run(sequence: &str) -> Vec<bool> {
         Project {
             stage,
             has_dumps: named.contains("dumps"),
-            has_worker: named.contains("three"),
+            has_worker: named.contains("worker"),
             ..Project::new(name, is_named, name == "wiki")
         }
     };
@@ -135,7 +137,7 @@ fn a_dump_is_restored_after_its_job_is_renamed() {
 
 #[test]
 fn a_killed_upgrade_or_copy_goes_on_with_all_data_in_one_place() {
-    check("shop dumps three: shop.deploy shop.reload~cli@2000 shop-qa.copy~cli@1000 shop.reload~leader@2500 shop.delete~cli@300!");
+    check("shop dumps worker three: shop.deploy shop.reload~cli@2000 shop-qa.copy~retry@1000 shop.reload~leader@2500 shop.delete~cli@300!");
 }
 
 #[test]

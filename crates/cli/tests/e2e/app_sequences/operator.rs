@@ -142,7 +142,7 @@ impl Subject {
         if action == "delete" && cluster.sh(&new, "floe app status").code == Some(1) {
             (self.rows, self.backup) = (None, None);
         }
-        if was_serving && !is_removal {
+        if was_serving && !is_removal && !fault.is_hasty {
             let serves = || matches!(cluster.sites(&new)[..], [version] if versions.contains(&version));
             eventually("the app serves its old or its new release, without further commands", || serves().then_some(()));
             assert_eq!(cluster.database(&new).rows, self.rows.clone().unwrap_or_default(), "the app lacks its data after the fault");
