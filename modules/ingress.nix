@@ -30,6 +30,12 @@ in
       example = [ "10.0.0.0/16" ];
       description = "Addresses and CIDR ranges of load balancers whose `X-Forwarded-*` headers are believed.";
     };
+    proxyProtocol = mkOption {
+      type = types.listOf types.nonEmptyStr;
+      default = [ ];
+      example = [ "10.0.0.2" ];
+      description = "Addresses and CIDR ranges of load balancers that may send a PROXY protocol header.";
+    };
     dnsProvider = mkOption {
       type = types.attrsOf types.str;
       default = { };
@@ -72,6 +78,7 @@ in
     services.floe.settings.client.ingress = {
       inherit directory;
       trusted_proxies = lib.mkIf (ingress.trustedProxies != [ ]) ingress.trustedProxies;
+      proxy_protocol = lib.mkIf (ingress.proxyProtocol != [ ]) ingress.proxyProtocol;
       dns_provider = lib.mkIf (ingress.dnsProvider != { }) ingress.dnsProvider;
       request_log = lib.mkIf (ingress.requestLog != null) ingress.requestLog;
       email = lib.mkIf (ingress.email != null) ingress.email;

@@ -125,12 +125,14 @@
         client.ingress = {
           enable = true;
           trustedProxies = [ "10.0.0.0/16" ];
+          proxyProtocol = [ "10.0.0.2" ];
           dnsProvider.name = "hetzner";
           credentials.dns-token = "/run/secrets/dns-token";
         };
       };
       gives.configuration.client.ingress = {
         trusted_proxies = [ "10.0.0.0/16" ];
+        proxy_protocol = [ "10.0.0.2" ];
         dns_provider.name = "hetzner";
       };
       gives.ingressUnit.serviceConfig.LoadCredential = [ "dns-token:/run/secrets/dns-token" ];

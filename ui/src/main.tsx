@@ -7,6 +7,7 @@ import { Empty, Notice, Page } from "./components/basics";
 import { applyTheme, Shell } from "./components/shell";
 import { AllocPage } from "./pages/alloc/page";
 import { AppPage } from "./pages/app";
+import { AppsPage } from "./pages/apps";
 import { EventsPage } from "./pages/events";
 import { RunPage } from "./pages/job/editor";
 import { JobPage } from "./pages/job/page";
@@ -30,7 +31,7 @@ function CurrentPage({ path: [section = "", id, tab] }: { path: string[] }): VNo
     case "":
       return <OverviewPage />;
     case "apps":
-      return id ? <AppPage app={parseKey(id)} /> : <OverviewPage />;
+      return id ? <AppPage app={parseKey(id)} /> : <AppsPage />;
     case "jobs":
       return id ? <JobPage job={parseKey(id)} tab={tab} /> : <JobsPage />;
     case "run":

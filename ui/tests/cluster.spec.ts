@@ -49,6 +49,38 @@ test("drained batch work is not shown as complete, and a node with a full disk i
   await expect(page.getByRole("article", { name: "The disk of small is full or failing" })).toContainText("the disk of data_dir is full");
 });
 
+test("an app's page predicts the loss of its node, which is then one problem above the apps", async ({ page, start }) => {
+  const server = await start("server", { client: false, server: { enabled: true } });
+  const node = await start("only", { server: { enabled: false }, client: { servers: [server.rpc] } });
+  for (const app of ["blog", "shop", "wiki"]) {
+    const site = service(app).replace(/service \{/, `$&\nhostnames = ["${app}.example.com"]`);
+    server.cli("deploy", server.file(`${app}.nomad.hcl`, job(app, { top: `app = "${app}"`, script: HTTPD, group: site })));
+  }
+  const screenshot = async (name) => process.env.SCREENSHOTS && (await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` }));
+  await page.goto(`${server.url}/ui/`);
+  await page.getByRole("navigation", { name: "Main" }).getByRole("link", { name: "Apps" }).click();
+  await page.getByRole("link", { name: "shop", exact: true }).click();
+  const losses = page.getByRole("region", { name: "If a machine dies" });
+  await expect(losses.getByRole("row", { name: /^only/ })).toContainText("no other node can take one");
+  await expect(losses.getByRole("row", { name: /^server/ })).toContainText("The app keeps serving");
+  await page.setViewportSize({ width: 360, height: 740 });
+  await losses.scrollIntoViewIfNeeded();
+  await screenshot("losses-phone");
+
+  await node.kill();
+  await page.goto(`${server.url}/ui/`);
+  const effects = page.getByText(/effects, on blog, shop, wiki/);
+  await expect(effects).toBeInViewport({ timeout: 60_000 });
+  await expect(page.getByRole("article").first()).toHaveAccessibleName("Node only is down");
+  await screenshot("dead-node-phone");
+  await page.setViewportSize({ width: 1280, height: 800 });
+  await expect(page.getByRole("region", { name: "Apps" })).toBeInViewport();
+  await screenshot("dead-node");
+  await effects.click();
+  await expect(page.getByRole("article", { name: /shop/ }).first()).toBeVisible();
+  await node.start();
+});
+
 test("a follower reports the leader's snapshots, an unhealthy server and a lost quorum", async ({ page, start }) => {
   const snapshot = { local_storage: { path: "/run/snapshots" } };
   const first = await start("s1", { client: false, tls: {}, acl: { enabled: false }, snapshot });

@@ -9,6 +9,7 @@ mod config;
 mod credentials;
 mod data_version;
 mod departure;
+mod disk_probe;
 mod disk_reserve;
 mod disk_watch;
 mod host_health;

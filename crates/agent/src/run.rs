@@ -243,6 +243,8 @@ impl Agent {
         if !config.is_dev {
             let monitor = crate::host_health::monitor(self.server.clone(), self.client.clone());
             tokio::spawn(Work::Reported("host health").supervise(self.stop.clone().run_until_cancelled_owned(monitor)));
+            let probe = crate::disk_probe::monitor(self.data_dir.clone(), self.server.clone(), self.client.clone());
+            tokio::spawn(Work::Reported("disk probe").supervise(self.stop.clone().run_until_cancelled_owned(probe)));
             let disk = crate::disk_watch::monitor(self.data_dir.clone(), self.server.clone(), self.client.clone());
             tokio::spawn(Work::Reported("disk watch").supervise(self.stop.clone().run_until_cancelled_owned(disk)));
         }

@@ -11,7 +11,10 @@ mod tls;
 pub use tls::{Certificates, can_order};
 
 use crate::ingress::Routes;
-use floe_model::{Nanos, service::ingress::is_wildcard};
+use floe_model::{
+    Nanos,
+    service::ingress::{PROBE_HOST, is_wildcard},
+};
 use request_log::Logging;
 use serde_json::{Value, json};
 use std::{
@@ -50,6 +53,8 @@ pub struct Settings {
     pub dns_provider: BTreeMap<String, String>,
     /// The addresses and ranges whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<String>,
+    /// The addresses and ranges whose connections may start with a PROXY protocol header.
+    pub proxy_protocol: Vec<String>,
     /// Whether ingress's own errors have a page. Without one, Caddy logs their reason.
     pub has_error_pages: bool,
 }
@@ -83,6 +88,17 @@ pub struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
+    /// The listener wrapper that reads the header of a load balancer, and refuses that of anyone else.
+    fn proxy_protocol(&self) -> Option<Value> {
+        let as_range = |text: &String| match (text.contains('/'), text.contains(':')) {
+            (true, _) => text.clone(),
+            (false, is_ipv6) => format!("{text}/{}", if is_ipv6 { 128 } else { 32 }),
+        };
+        let ranges: Vec<_> = self.settings.proxy_protocol.iter().map(as_range).collect();
+        (self.features.is_supported && !ranges.is_empty())
+            .then(|| json!({ "wrapper": "proxy_protocol", "allow": ranges, "fallback_policy": "REJECT" }))
+    }
+
     fn trusts_proxies(&self) -> bool {
         self.features.is_supported && !self.settings.trusted_proxies.is_empty()
     }
@@ -124,7 +140,16 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
         // Use strict mode. Otherwise Caddy takes the first address in `X-Forwarded-For`, which the client controls.
         set(&mut https, "trusted_proxies_strict", json!(1));
     }
-    let http = server(http_port, http_routes.chain([not_found]).collect());
+    let probe = json!({ "match": [{ "host": [PROBE_HOST] }], "handle": [route::respond(200, "ok\n")] });
+    let mut http = server(http_port, http_routes.chain([probe, not_found]).collect());
+    if inputs.logging != Logging::Nothing {
+        set(&mut http, "logs", json!({ "logger_names": { PROBE_HOST: ["probe"] }, "skip_unmapped_hosts": true }));
+        set(&mut logs, "probes", request_log::probe_log());
+    }
+    if let Some(wrapper) = inputs.proxy_protocol() {
+        set(&mut http, "listener_wrappers", json!([wrapper]));
+        set(&mut https, "listener_wrappers", json!([wrapper, { "wrapper": "tls" }]));
+    }
     json!({
         "admin": { "listen": format!("unix/{ADMIN_SOCKET}"), "origins": [ADMIN_HOST] },
         "logging": { "logs": logs },

@@ -11,7 +11,7 @@
 
 use floe_model::{
     Nanos, Node, NodeStatus, Timestamp,
-    node::SchedulingEligibility,
+    node::{STORAGE_FAULT, SchedulingEligibility},
     service::ingress::{INGRESS_PORT, INGRESS_PROBLEM},
 };
 use std::{
@@ -35,7 +35,7 @@ pub enum Health {
     Down,
     /// The node has no working proxy.
     Impaired,
-    /// The node serves traffic, but is draining or ineligible, and so may be about to stop.
+    /// The node serves traffic, but is draining, ineligible or on a failing disk, and so may be about to stop.
     Draining,
     /// The node serves traffic.
     Healthy,
@@ -47,8 +47,10 @@ impl Health {
         let serves = node.attributes.contains_key(INGRESS_PORT) && !node.attributes.contains_key(INGRESS_PROBLEM);
         // Check eligibility instead of the drain flag: a drain may finish within the grace period, but it leaves the node ineligible.
         let is_drained = node.scheduling_eligibility == SchedulingEligibility::Ineligible;
+        // Its proxy may still serve, which is better than no holder.
+        let has_failing_disk = node.attributes.contains_key(STORAGE_FAULT);
         match node.status {
-            NodeStatus::Ready if serves && is_drained => Self::Draining,
+            NodeStatus::Ready if serves && (is_drained || has_failing_disk) => Self::Draining,
             NodeStatus::Ready if serves => Self::Healthy,
             NodeStatus::Ready | NodeStatus::Initializing => Self::Impaired,
             _ => Self::Down,

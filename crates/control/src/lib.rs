@@ -26,6 +26,8 @@
 //! | [`rotation::pending`] | state, the servers | agents that have not completed the current CA rotation step |
 //! | [`keyring::steps`] | state, the leader's usable keys, time | root keys to create, publish, wrap or remove; data to re-encrypt |
 //! | [`bootstrap::WaitingServer`] | peer responses before a cluster exists | which initial server to vote for, and when to bootstrap |
+//! | [`spread::due`] | state, time | the instances that move away from their site's others |
+//! | [`survival::loss`] | state, a node | what the loss of that node would cost |
 //! | [`snapshots::Schedule`] | backup names, time | when the next backup is due, and which backups to prune |
 //! | [`volumes`] | volume operations, node responses, backups, time | the next step of each operation; due and expired backups |
 #![forbid(unsafe_code)]
@@ -59,9 +61,12 @@ pub mod releases;
 pub mod rolling;
 pub mod rotation;
 pub mod snapshots;
+pub mod spread;
 pub mod stall;
+pub mod survival;
 pub mod traffic;
 pub mod volumes;
+mod what_if;
 
 pub use autopilot::Autopilot;
 pub use autoscaler::Autoscaler;

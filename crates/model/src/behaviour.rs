@@ -123,6 +123,8 @@ behaviours! {
         "A new service without `depends_on` starts before the migration in every release, not only until the app's first successful one.";
     OtherSourceKeys "other-source-keys": Cluster since 17 =>
         "A command in the directory of another repository only warns before it replaces or deletes a key of the app's variables, or the app's data.";
+    SpreadSites "spread-sites": Cluster since 17 =>
+        "The instances of a site that share one node move apart only if its job or group has `meta.\"floe.spread\" = \"true\"`.";
     SplitVolumes "split-volumes": Cluster since 17 =>
         "Outside named apps, no problem is raised for jobs that have separate copies of a `single-node-multi-writer` volume.";
 

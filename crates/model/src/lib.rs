@@ -95,6 +95,7 @@ pub mod service_name;
 pub mod sockaddr;
 pub mod stage;
 pub mod support;
+pub mod survival;
 pub mod task;
 pub mod task_path;
 pub mod tenancy;

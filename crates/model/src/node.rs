@@ -256,6 +256,8 @@ pub fn privileged_attribute(driver: &str) -> String {
 
 /// The attribute in which a client reports why it cannot store new allocations. Servers copy it to the node's `StatusDescription`.
 pub const STORAGE_PROBLEM: &str = "unique.storage.problem";
+/// The attribute of a node, and the tag of a server, that says how a timed write to its data directory has failed.
+pub const STORAGE_FAULT: &str = "unique.storage.fault";
 /// The first cluster version in which a node with a [`STORAGE_PROBLEM`] gets no placements.
 pub const STORAGE_PROBLEMS_SINCE: u32 = Behaviour::StorageProblems.since();
 

@@ -134,6 +134,29 @@ impl Problem {
     pub fn is_open(&self) -> bool {
         self.end_time.is_none()
     }
+
+    /// Whether a whole machine has stopped working, which other problems follow from.
+    pub fn is_machine_failure(&self) -> bool {
+        ["node-down", "disk-failing"].contains(&self.kind.as_str())
+    }
+}
+
+/// Each problem that follows from no other, with its effects. Failed machines come first; otherwise the order stays.
+///
+/// The effects of a failed machine are the problems that name it, and the other problems of their jobs. The UI has the same rule.
+pub fn by_cause(problems: &[Problem]) -> Vec<(&Problem, Vec<&Problem>)> {
+    let (causes, mut rest): (Vec<_>, Vec<_>) = problems.iter().partition(|problem| problem.is_machine_failure());
+    let mut all = Vec::new();
+    for cause in causes {
+        let names_it = |problem: &Problem| !cause.node_name.is_empty() && problem.node_name == cause.node_name;
+        let is_hit = |problem: &Problem| {
+            let is_same_job = |other: &Problem| (&other.namespace, &other.job_id) == (&problem.namespace, &problem.job_id);
+            problem.node_name.is_empty() && !problem.job_id.is_empty() && problems.iter().any(|other| names_it(other) && is_same_job(other))
+        };
+        all.push((cause, rest.extract_if(.., |problem| names_it(problem) || is_hit(problem)).collect()));
+    }
+    all.extend(rest.into_iter().map(|problem| (problem, Vec::new())));
+    all
 }
 
 impl Silence {

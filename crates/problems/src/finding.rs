@@ -77,6 +77,7 @@ kinds! {
     DiskLow = "disk-low" in "disk",
     DiskFilling = "disk-filling" in "growth",
     DiskFull = "disk-full" in "disk",
+    DiskFailing = "disk-failing" in "writes",
     ClockSkew = "clock-skew" in "clock",
     LogForwardingFailed = "log-forwarding-failed" in "logs",
     ConsulSyncFailed = "consul-sync-failed" in "consul",

@@ -84,7 +84,7 @@ fn subject(problem: &Problem) -> (&str, &str) {
         _ if is_any(&[Kind::RequestsFailing, Kind::ErrorsElevated, Kind::RequestsSlow]) => {
             (problem.namespace.as_str(), problem.job_id.as_str())
         }
-        _ if is_any(&[Kind::NodeDown, Kind::ServerUnhealthy, Kind::QuorumMargin]) => ("/machine", &problem.node_name),
+        _ if is_any(&[Kind::NodeDown, Kind::DiskFailing, Kind::ServerUnhealthy, Kind::QuorumMargin]) => ("/machine", &problem.node_name),
         _ => ("/problem", &problem.id),
     }
 }
@@ -177,7 +177,7 @@ fn address(route: &Route, status: NotificationStatus, [news, context]: [&[Proble
     // A machine comes before the jobs that it took with it.
     listed.sort_by_key(|problem| {
         let severity = problem.notified.as_ref().map(|notified| notified.severity);
-        (problem.is_open(), std::cmp::Reverse(severity), problem.kind != Kind::NodeDown.name(), problem.start_time)
+        (problem.is_open(), std::cmp::Reverse(severity), !problem.is_machine_failure(), problem.start_time)
     });
     let omitted = listed.len().saturating_sub(MAX_LISTED_PROBLEMS) as u64;
     let problems = listed.into_iter().take(MAX_LISTED_PROBLEMS).cloned().collect();

@@ -58,6 +58,8 @@ pub struct FloatingIpStatus {
     pub is_down: bool,
     /// Why a later failover would not work.
     pub obstacles: Vec<String>,
+    /// The names of the nodes that may hold it; empty if there is no floating IP.
+    pub holders: Vec<String>,
 }
 
 impl FloatingIpStatus {

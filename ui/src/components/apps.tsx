@@ -59,13 +59,14 @@ const COLUMNS: Column<App>[] = [
   { title: "Last backup", class: "wide", cell: (app) => <Ago time={app.LastBackupTime} /> },
 ];
 
-export function Apps({ namespace }: { namespace: string }): VNode | null {
+/** Unless it `isAlone` on its page, it is left out when there is no app. */
+export function Apps({ namespace, isAlone = false }: { namespace: string; isAlone?: boolean }): VNode | null {
   const resource = useResource(namespace, () => get("/v1/apps", { namespace }), { everyMs: APP_REFRESH_MS });
   const { data, error } = resource;
   // The page already reports a missing permission, a lost connection or a lost leader. An older region has no such route.
-  if (!data?.length && (!error || [0, 403, 404, 500].includes(error.status))) return null;
+  if (!isAlone && !data?.length && (!error || [0, 403, 404, 500].includes(error.status))) return null;
   return (
-    <Card title="Apps">
+    <Card title={isAlone ? undefined : "Apps"}>
       <Loaded resource={resource}>
         {(rows) => <Table rows={rows} id={(app) => `${app.Namespace}/${app.Name}`} empty="There are no apps." columns={COLUMNS} />}
       </Loaded>

@@ -4,6 +4,7 @@ import type { VNode } from "preact";
 
 const PATHS = {
   overview: "M3 12h4l3-7 4 14 3-7h4",
+  apps: "M3 5h18v14H3zM3 9h18M6 7h.01",
   jobs: "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 17l9 5 9-5",
   nodes: "M4 4h7v7H4zM13 4h7v7h-7zM4 13h7v7H4zM13 13h7v7h-7z",
   servers: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01",

@@ -1,8 +1,9 @@
 // The problems that the servers report, with one card for each object.
 
-import type { VNode } from "preact";
+import { Fragment, type VNode } from "preact";
 import { useState } from "preact/hooks";
 import type { Problem } from "../api/types";
+import { byCause } from "../lib/causes";
 import type { Finding } from "../lib/diagnose";
 import { groupBy, plural, toneOf } from "../lib/format";
 import { useCluster } from "../state/cluster";
@@ -70,7 +71,40 @@ function ProblemCard({ problems, canCollapse }: { problems: Problem[]; canCollap
   );
 }
 
+/** The effects of a failed machine, as one line with the apps until it is opened. */
+function Effects({ problems }: { problems: Problem[] }): VNode {
+  const [isOpen, setOpen] = useState(false);
+  const names = new Set(
+    problems.filter((problem) => problem.JobID).map(({ Namespace, JobID }) => (Namespace === "default" ? JobID : Namespace)),
+  );
+  return (
+    <details class="effects" onToggle={(event) => setOpen(event.currentTarget.open)}>
+      <summary>
+        {plural(problems.length, "effect")}
+        {names.size > 0 && `, on ${[...names].sort().join(", ")}`}
+      </summary>
+      {isOpen && <ObjectCards problems={problems} />}
+    </details>
+  );
+}
+
+/** Failed machines come first. */
 export function ProblemList({ problems }: { problems: Problem[] }): VNode {
+  const { failures, rest } = byCause(problems);
+  return (
+    <>
+      {failures.map(({ cause, effects }) => (
+        <Fragment key={cause.ID}>
+          <ProblemCard problems={[cause]} canCollapse={false} />
+          {effects.length > 0 && <Effects problems={effects} />}
+        </Fragment>
+      ))}
+      <ObjectCards problems={rest} />
+    </>
+  );
+}
+
+function ObjectCards({ problems }: { problems: Problem[] }): VNode {
   const [limit, setLimit] = useState(CARDS_PER_PAGE);
   const objects = [...groupBy(problems, (problem) => `${problem.ObjectType}/${problem.Namespace}/${problem.ObjectID}`)];
   return (

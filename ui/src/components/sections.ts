@@ -4,6 +4,7 @@ import type { IconName } from "./icon";
 
 export const SECTIONS: { label: string; href: string; icon: IconName; key: string }[] = [
   { label: "Overview", href: "/ui/", icon: "overview", key: "o" },
+  { label: "Apps", href: "/ui/apps", icon: "apps", key: "a" },
   { label: "Jobs", href: "/ui/jobs", icon: "jobs", key: "j" },
   { label: "Services", href: "/ui/services", icon: "services", key: "s" },
   { label: "Nodes", href: "/ui/nodes", icon: "nodes", key: "n" },

@@ -5,6 +5,7 @@ import { get } from "../api/client";
 import type { JobKey } from "../api/types";
 import { APP_REFRESH_MS, type App, appTitle, Health, SiteLink } from "../components/apps";
 import { Ago, Card, Facts, Loaded, Notice, Page } from "../components/basics";
+import { Losses } from "../components/losses";
 import { ProblemList, ProblemsFailure } from "../components/problems";
 import { Sites } from "../components/sites";
 import { Table } from "../components/table";
@@ -99,6 +100,7 @@ function Details({ app }: { app: App }): VNode {
       <Sites namespace={app.Namespace} jobs={jobs} />
       <Jobs app={app} />
       <Data app={app} />
+      <Losses namespace={app.Namespace} jobs={jobs} hasSite={urls.length > 0} />
       <Releases app={app.Name} namespace={app.Namespace} notice={notice} />
     </div>
   );
@@ -110,7 +112,7 @@ export function AppPage({ app: { ID: name, Namespace: namespace } }: { app: JobK
   return (
     <Page
       title={data ? appTitle(data) : name}
-      parents={[["Overview", "/ui/"]]}
+      parents={[["Apps", "/ui/apps"]]}
       status={data && <Health text={data.Health} />}
       command={command("app status", namespace, name)}
     >

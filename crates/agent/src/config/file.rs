@@ -284,6 +284,7 @@ wire! {
         "renew_interval" renew_interval: Option<Nanos>,
         "dns_provider" dns_provider: BTreeMap<String, String>,
         "trusted_proxies" trusted_proxies: Vec<String>,
+        "proxy_protocol" proxy_protocol: Vec<String>,
         "reserve_ports" reserve_ports: Option<bool>,
         "request_log" request_log: Option<bool>,
         "count_requests" count_requests: Option<bool>,

@@ -23,6 +23,7 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
         renew_interval,
         dns_provider,
         trusted_proxies,
+        proxy_protocol,
         reserve_ports,
         request_log,
         count_requests,
@@ -47,8 +48,10 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
         dns_provider.is_empty() || dns_provider.get("name").is_some_and(is_module),
         "client.ingress.dns_provider needs the name of one of Caddy's DNS modules, such as name = \"hetzner\""
     );
-    if let Some(range) = trusted_proxies.iter().find(|range| !is_address_range(range)) {
-        bail!("client.ingress.trusted_proxies: {range:?} must be an IP address, or a range such as 10.0.0.0/16");
+    for (key, ranges) in [("trusted_proxies", &trusted_proxies), ("proxy_protocol", &proxy_protocol)] {
+        if let Some(range) = ranges.iter().find(|range| !is_address_range(range)) {
+            bail!("client.ingress.{key}: {range:?} must be an IP address, or a range such as 10.0.0.0/16");
+        }
     }
     // If the directory is also a host volume, Caddy runs as a job. That job requests the ports itself, so by default they are not reserved.
     let runs_as_job = client.host_volumes.values().any(|volume| Path::new(&volume.path) == Path::new(&directory));
@@ -61,6 +64,7 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
         renew_interval,
         dns_provider,
         trusted_proxies,
+        proxy_protocol,
         has_error_pages: error_pages != Some(false),
     };
     Ok(Some(IngressSettings {

@@ -15,6 +15,8 @@ use std::{borrow::Cow, net::SocketAddr, time::Duration};
 
 /// The current file, in Caddy's directory.
 pub const FILE: &str = "requests.log";
+/// The log of health checks, which nothing reads.
+pub const PROBE_FILE: &str = "probes.log";
 /// The start of the name of a rotated file. The time of its rotation follows.
 pub const ROTATED_PREFIX: &str = "requests-";
 /// The size at which the file is rotated.
@@ -22,6 +24,7 @@ pub const FILE_MIB: u64 = 4;
 /// How many rotated files are kept.
 pub const ROTATED_FILES: usize = 24;
 pub(super) const LOGGER: &str = "http.log.access";
+pub(super) const PROBE_LOGGER: &str = "http.log.access.probe";
 /// A client's text is cut to this length.
 const MAX_TEXT_CHARS: usize = 500;
 
@@ -41,6 +44,7 @@ pub(super) fn log() -> Value {
     let delete = json!({ "filter": "delete" });
     json!({
         "include": [LOGGER],
+        "exclude": [PROBE_LOGGER],
         "writer": {
             "output": "file", "filename": FILE, "roll_size_mb": FILE_MIB, "roll_keep": ROTATED_FILES, "roll_keep_days": 14, "roll_gzip": false,
         },
@@ -54,6 +58,12 @@ pub(super) fn log() -> Value {
             },
         },
     })
+}
+
+/// The log of the floating IP's probes. It is beside the visitors', so that a disk which holds up their responses holds up the probe too.
+pub(super) fn probe_log() -> Value {
+    let writer = json!({ "output": "file", "filename": PROBE_FILE, "roll_size_mb": 1, "roll_keep": 1, "roll_gzip": false });
+    json!({ "include": [PROBE_LOGGER], "writer": writer, "encoder": { "format": "filter", "wrap": { "format": "json" }, "fields": { "request": { "filter": "delete" } } } })
 }
 
 impl Logging {

@@ -69,6 +69,7 @@ mod tests {
             renew_interval: None,
             dns_provider: [("name".to_owned(), "hetzner".to_owned())].into(),
             trusted_proxies: Vec::new(),
+            proxy_protocol: Vec::new(),
             has_error_pages: true,
         };
         for (host, has_dns_provider, expected) in [("a.test", true, "http dns"), ("a.test", false, "http"), ("*.a.test", true, "dns")] {

@@ -17,6 +17,9 @@ pub(crate) struct ProblemsArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// Explain each effect of a failed machine, in place of listing it below that machine
+    #[arg(long)]
+    pub(crate) verbose: bool,
 }
 
 #[derive(Debug, Subcommand)]

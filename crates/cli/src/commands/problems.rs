@@ -19,7 +19,7 @@ use floe_model::{
     Job, Nanos,
     behaviour::Behaviour,
     ids::DEFAULT_NAMESPACE,
-    problem::{Problem, Silence},
+    problem::{Problem, Silence, by_cause},
 };
 use std::process::ExitCode;
 
@@ -86,6 +86,23 @@ fn describe(problem: &Problem) -> View {
         .then(lines.map(|(label, text)| View::line(format!("  {label}{text}"))).collect())
 }
 
+/// A failed machine comes first, with one line for each of its effects.
+fn folded(problems: &[Problem]) -> View {
+    let entry = |(cause, mut effects): (&Problem, Vec<&Problem>)| {
+        effects.sort_by_key(|effect| (effect.namespace.is_empty(), &effect.namespace));
+        let lines = effects.iter().map(|effect| {
+            View::line(format!(
+                "    {}: {} {}",
+                output::status(effect.severity.as_str()),
+                headline(effect),
+                output::dim(&format!("({})", effect.kind))
+            ))
+        });
+        describe(cause).then(View::line("  Its effects, which -verbose explains:").then(lines.collect()).when(!effects.is_empty()))
+    };
+    View::paragraphs(by_cause(problems).into_iter().map(entry))
+}
+
 /// Selects a job, or else the selected namespace or all. A purged job still has a history, so an unknown ID is kept, with its error.
 pub(super) async fn history_query(client: &ApiClient, job: Option<&String>) -> (Vec<(&'static str, String)>, anyhow::Result<()>) {
     let Some(prefix) = job else { return (vec![namespace_query(client)], Ok(())) };
@@ -124,7 +141,9 @@ pub(super) async fn command(client: &ApiClient, args: &ProblemsArgs) -> anyhow::
         Some(prefix) => of_job(client, &client.job(&resolve::job(client, prefix).await?).await?).await?,
         None => all(client).await?,
     };
-    let view = View::json_or(args.json, &problems, |all| View::paragraphs(all.iter().map(describe)).or("No problems"))?;
+    let view = View::json_or(args.json, &problems, |all| {
+        if args.verbose { View::paragraphs(all.iter().map(describe)) } else { folded(all) }.or("No problems")
+    })?;
     Ok(if has_fault(client, &problems).await? { view.exit(EXIT_PROBLEMS) } else { view })
 }
 

@@ -5,7 +5,7 @@ use crate::{
     args::VolumeWaitArgs,
     output::{self, View, row, table},
 };
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use floe_api::{
     ApiClient, Rows,
     route::endpoint,
@@ -16,6 +16,7 @@ use floe_model::{
     app::{is_pin, pinned_node},
     data_volume::DataVolume,
     health::Asker,
+    node::STORAGE_FAULT,
 };
 use std::{
     collections::BTreeSet,
@@ -81,6 +82,12 @@ impl Loss {
         let is_name = known.iter().any(|(_, name)| name == dead);
         known.retain(|(id, name)| if is_name { name == dead } else { dead.len() > 1 && id.as_str().starts_with(dead) });
         ensure!(!known.is_empty(), "there is no node {dead:?}");
+        for node in nodes.iter().filter(|node| !node.status.is_unreachable() && known.iter().any(|(id, _)| *id == node.id)) {
+            // A drain would need that disk. Its tasks may go on if it recovers, so only a machine that is off can be replaced safely.
+            if let Some(fault) = client.node(node.id.as_str()).await?.attributes.get(STORAGE_FAULT) {
+                bail!("node {dead} is up, but {fault}: power the machine off, and repeat this once the node is down");
+            }
+        }
         known.retain(|(id, _)| nodes.iter().all(|node| node.id != *id || node.status.is_unreachable()));
         let (id, name) = known.pop_first().with_context(|| format!("node {dead} is up: floe node drain -move-volumes loses no write"))?;
         ensure!(known.is_empty(), "{dead:?} matches several nodes: give the ID");

@@ -140,6 +140,7 @@ mod services;
 mod signing_algorithm;
 mod stack;
 mod storage;
+mod survival;
 mod systemd;
 mod tasks;
 mod teams;

@@ -2,7 +2,7 @@
 
 use super::POLL_INTERVAL;
 use crate::{db::Db, host::Host};
-use floe_model::node::STORAGE_PROBLEM;
+use floe_model::node::{STORAGE_FAULT, STORAGE_PROBLEM};
 use floe_storage::disk::Space;
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ pub(crate) async fn report_health(host: Arc<Host>, db: Db) {
     let mut passed_checks = HEALTHY_THRESHOLD;
     loop {
         raise_capacity(&host);
-        let problem = check(&host, &db).await;
+        let fault = host.node().attributes.get(STORAGE_FAULT).cloned();
+        let problem = if fault.is_some() { fault.as_deref() } else { check(&host, &db).await };
         passed_checks = if problem.is_some() { 0 } else { passed_checks.saturating_add(1) };
         let has_changed = host.node().attributes.get(STORAGE_PROBLEM).map(String::as_str) != problem;
         match problem {

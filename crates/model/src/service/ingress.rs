@@ -7,6 +7,8 @@ use crate::{Job, VariableKey, ids::DEFAULT_NAMESPACE};
 
 /// Node attribute: the HTTP port of an ingress node.
 pub const INGRESS_PORT: &str = "floe.ingress_http_port";
+/// The host name that every ingress node answers with 200 on its HTTP port, for health checks.
+pub const PROBE_HOST: &str = "probe.floe";
 /// Node attribute: why the node's proxy is not configured.
 pub const INGRESS_PROBLEM: &str = "unique.ingress.problem";
 /// Node attribute: the hosts for which the node has no certificate.

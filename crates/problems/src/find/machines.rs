@@ -11,7 +11,7 @@ use floe_model::{
     consul::CONSUL_PROBLEM,
     host_network::NETWORK_PROBLEMS,
     ids::short,
-    node::{DrainStatus, SchedulingEligibility},
+    node::{DrainStatus, STORAGE_FAULT, SchedulingEligibility},
     problem::{ObjectType, Severity},
 };
 use floe_state::State;
@@ -52,7 +52,8 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
             let finding = || expiry.map_or_else(|| down(node), |client| expired(node_object(node), client));
             found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(finding));
         } else {
-            found.extend([full_disk(node), filling_disk(node), components(node), consul(node)].into_iter().flatten());
+            let fault = node.attributes.get(STORAGE_FAULT).map(|fault| failing_disk(node_object(node), fault));
+            found.extend([fault.or_else(|| full_disk(node)), filling_disk(node), components(node), consul(node)].into_iter().flatten());
         }
     }
     // A node that was off for that long has usually been garbage-collected.
@@ -70,6 +71,7 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
     for (id, machine) in &observed.machines {
         let node = state.node(&id.as_str().into());
         let object = node.map_or(Object { id, ..Object::named(ObjectType::Server, &machine.name) }, |node| node_object(node));
+        found.extend(machine.tags.get(STORAGE_FAULT).filter(|_| node.is_none()).map(|fault| failing_disk(object, fault)));
         let is_full = node.is_some_and(|node| !node.status_description.is_empty());
         let facts = node.map_or(&machine.tags, |node| &node.attributes);
         let low_disk = if is_full {
@@ -126,6 +128,16 @@ fn revoked(id: &str, name: &str) -> Finding {
 
 pub(super) fn status_command(node: &Node) -> String {
     format!("floe node status {}", short(node.id.as_str()))
+}
+
+fn failing_disk(object: Object<'_>, fault: &str) -> Finding {
+    Finding::new(object, Kind::DiskFailing, Severity::Critical, &format!("The disk of {} hangs or fails", object.name))
+        .cause(format!("Its agent reports that {fault}."))
+        .cause("It gets no new work, and its tasks are left running. Those that write to that disk may hang.")
+        .next(
+            "Check the machine's storage and kernel log. If the disk does not recover, power the machine off, and run floe node replace.",
+            "",
+        )
 }
 
 fn full_disk(node: &Node) -> Option<Finding> {

@@ -5,7 +5,7 @@ use floe_model::{
     Node, NodeId,
     alloc::AllocationMetric,
     data_volume::{DataVolume, shared_volumes},
-    ids::short,
+    ids::{DEFAULT_NAMESPACE, short},
     phrase::Phrase,
     volume_operation::{DataOperation, HoldReason, OperationKind},
 };
@@ -161,6 +161,8 @@ impl<'a> Placer<'a> {
                 data.volume, data.node
             );
         }
+        let namespace = self.job.namespace.as_str();
+        let scope = if namespace == DEFAULT_NAMESPACE { String::new() } else { format!("-namespace {namespace} ") };
         let is_lost = node.is_none_or(|node| node.status.is_unreachable());
         let has_backup = self.view.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
         let keep = match is_lost {
@@ -170,7 +172,7 @@ impl<'a> Placer<'a> {
             false => "; make the job fit that node, or run `floe volume move`",
         };
         format!(
-            "missing {} of claim {claim} (the data is on node {name}{state}{keep}; to start without it, run `floe volume claim delete {claim}`)",
+            "missing {} of claim {claim} (the data is on node {name}{state}{keep}; to start without it, run `floe volume claim delete {scope}{claim}`)",
             data.volume
         )
     }

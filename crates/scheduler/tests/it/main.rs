@@ -26,6 +26,7 @@ mod registrations;
 mod releases;
 mod rolling;
 mod rollouts;
+mod survival;
 mod system_updates;
 mod unblock;
 mod uploads;

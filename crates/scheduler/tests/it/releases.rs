@@ -2,7 +2,7 @@
 
 mod apps;
 mod data;
-mod placement;
+pub(crate) mod placement;
 mod review;
 
 use crate::{

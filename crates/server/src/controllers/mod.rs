@@ -24,6 +24,7 @@ mod repository_comparison;
 mod repository_maintenance;
 mod rotation;
 mod snapshots;
+mod spread;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -78,6 +79,7 @@ impl Server {
         one(term, |_| releases::Releases);
         each(term, release_errands::Errands::apps, release_errands::Errands::new);
         one(term, |_| consoles::Consoles);
+        one(term, |_| spread::Spreader::default());
         one(term, |_| problems::Checker::default());
         one(term, |_| problems::probe::Probe);
         one(term, |_| traffic::Watcher::default());
@@ -89,6 +91,7 @@ impl Server {
             }
             one(term, move |term| autoscaler::GroupAutoscaler::new(term, &config));
         }
+        self.observed().floating_ip.lock().holders = floating_ip.iter().flat_map(|config| config.servers.keys().cloned()).collect();
         if let Some([probed, checked, assigned]) = floating_ip.map(floating_ip::Shared::new).map(|ip| [ip.clone(), ip.clone(), ip]) {
             one(term, move |_| floating_ip::Probe(probed.clone()));
             one(term, move |_| floating_ip::Preflight(checked.clone()));

@@ -78,6 +78,7 @@ mod shared_objects;
 mod snapshot;
 mod socket;
 mod statuses;
+mod survival;
 pub(crate) mod task_api;
 mod tenancy;
 mod ui;

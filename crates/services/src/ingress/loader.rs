@@ -75,7 +75,7 @@ impl Loader {
         if !is_supported {
             warnings.push(format!(
                 "Caddy is older than {OLDEST_SUPPORTED}, so reloads close WebSockets, writes may fail during updates, requests are not \
-                 counted, and trusted_proxies has no effect; upgrade Caddy"
+                 counted, and trusted_proxies and proxy_protocol have no effect; upgrade Caddy"
             ));
         }
         let mut has_dns_provider = false;
@@ -97,7 +97,7 @@ impl Loader {
     /// progress, here or on the issuer.
     pub(super) async fn load(&mut self, proxy: &Proxy, inputs: Inputs<'_>, plan: Plan) -> Result<(), String> {
         match self.try_load(proxy, inputs, &plan).await {
-            Err(reason) if reason.contains(request_log::FILE) => {
+            Err(reason) if [request_log::FILE, request_log::PROBE_FILE].iter().any(|file| reason.contains(file)) => {
                 let cause = reason.rsplit(": ").next().unwrap_or_default().trim_end_matches(['"', '}']);
                 self.log_refusal = Some((format!("Caddy cannot open {}: {cause}", request_log::FILE), Instant::now()));
                 self.try_load(proxy, Inputs { logging: Logging::Nothing, ..inputs }, &plan).await

@@ -58,4 +58,9 @@ routes! {
     /// List the nodes that could run one of the jobs, but can get one of its store paths only by a NixOS switch.
     MissingPackages: Put "/v1/nodes/missing-packages", Management, Server,
         crate::packages::MissingPackagesRequest => Vec<crate::packages::MissingPackage>, [slow], missing_packages::list().await;
+
+    /// Predict [what the loss of each machine would cost](../guide/three-machines.md#ask-what-a-loss-would-cost). It lists the sites and
+    /// volumes of the namespaces with `read-job`, for the servers and the 20 nodes with the most allocations.
+    MachineLosses: Get "/v1/operator/losses", Area(Area::Node, Level::Read), Server,
+        () => Vec<floe_model::survival::MachineLoss>, [], survival::losses().await;
 }

@@ -51,6 +51,7 @@ pub(super) fn command(args: &ClusterAddArgs) -> anyhow::Result<ExitCode> {
             crate::commands::fmt::replace(&file, &text).with_context(|| format!("write {}", file.display()))?;
             let removed = if examples.is_empty() { String::new() } else { format!(", in place of the examples {}", examples.join(", ")) };
             output::note(&format!("Added {name} to {}{removed}. When all hosts are listed, run floe cluster apply.", file.display()));
+            output::note("The manual's page \"From one machine to three\" says what a site needs to survive the loss of a machine.");
         }
     }
     let records = dns_records(&entry);

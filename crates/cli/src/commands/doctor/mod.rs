@@ -2,6 +2,7 @@
 
 mod cluster;
 mod ingress;
+mod losses;
 mod machine;
 mod network;
 mod problems;
@@ -88,10 +89,12 @@ pub(super) async fn command(client: &ApiClient, args: &DoctorArgs) -> anyhow::Re
         advice.extend(setup::unsaved_databases(client).await);
         advice.extend(setup::stopped_sites(client).await);
     }
+    let losses = if cluster.nodes.is_ok() { losses::read(client).await } else { Vec::new() };
     if args.json {
-        output::json(&serde_json::json!({ "Checks": checks, "Advice": advice }))?;
+        output::json(&serde_json::json!({ "Checks": checks, "Advice": advice, "Losses": losses }))?;
     } else {
         show(&checks, &advice);
+        losses::view(&losses).print();
     }
     Ok(if checks.iter().all(|check| check.findings.is_empty()) { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FINDINGS) })
 }

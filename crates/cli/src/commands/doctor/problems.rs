@@ -8,7 +8,7 @@ use floe_model::problem::Problem;
 /// The check that looks for the same fault directly, and so also works without a leader.
 fn direct_check(problem: &Problem) -> Option<&'static str> {
     Some(match problem.kind.as_str() {
-        "node-down" | "disk-full" | "floating-ip" => "nodes",
+        "node-down" | "disk-full" | "disk-failing" | "floating-ip" => "nodes",
         "no-leader" | "quorum-margin" | "server-unhealthy" => "quorum",
         "ingress-down" | "ingress-warning" | "certificate-missing" => "ingress",
         "clock-skew" => "clocks",

@@ -204,6 +204,37 @@ mod slow {
     }
 
     #[test]
+    fn a_load_balancer_passes_the_visitors_address_in_a_proxy_header() {
+        use std::{io::Write, net::TcpStream};
+        world(|world| {
+            let (balancer, stranger) = (world.host(), world.host());
+            let node = IngressNode::start(world, "n1", None, &json!({ "proxy_protocol": [balancer.ip()] }));
+            let _caddy = node.start_caddy();
+            let ingress = json!({ "Allow": ["198.51.100.7"] });
+            node.api.run_one(&echo("shop", "shop", json!({ "Hostnames": ["shop.internal"], "Ingress": ingress })));
+            node.wait_for("https://shop.internal/", "HTTP/2 403");
+            let through = |host: crate::world::hosts::Host, port: u16, url: &str| {
+                let (listener, mut upstream) = host
+                    .run(|| (TcpListener::bind("127.0.0.1:0").unwrap(), TcpStream::connect(format!("{}:{port}", node.host.ip())).unwrap()));
+                let route = format!("::{}", listener.local_addr().unwrap());
+                upstream.write_all(format!("PROXY TCP4 198.51.100.7 203.0.113.1 50000 {port}\r\n").as_bytes()).unwrap();
+                std::thread::spawn(move || {
+                    let (mut visitor, _) = listener.accept().unwrap();
+                    let (mut from, mut to) = (visitor.try_clone().unwrap(), upstream.try_clone().unwrap());
+                    std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+                    std::io::copy(&mut upstream, &mut visitor).ok();
+                    visitor.shutdown(std::net::Shutdown::Both)
+                });
+                host.run(|| crate::command::run(world.program("curl", &["-sik", "-m", "30", "--connect-to", &route, url]))).stdout
+            };
+            let response = through(balancer, 443, "https://shop.internal/").to_lowercase();
+            assert_contains_all(&response, &["from shop", "x-forwarded-for: 198.51.100.7"]);
+            assert_contains_all(&through(balancer, 80, "http://probe.floe/"), &["HTTP/1.1 200"]);
+            assert_eq!(through(stranger, 443, "https://shop.internal/"), "");
+        });
+    }
+
+    #[test]
     fn old_debian_caddy_works_with_a_warning() {
         world(|world| {
             let node = IngressNode::start(world, "n1", None, &json!({ "trusted_proxies": ["192.0.2.1"] }));

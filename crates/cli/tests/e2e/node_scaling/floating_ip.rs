@@ -155,4 +155,33 @@ mod slow {
             n1.start();
         });
     }
+
+    #[test]
+    fn floating_ip_leaves_a_proxy_whose_log_hangs() {
+        world(|world| {
+            let host = world.host();
+            let (cloud, key) = (host.run(Cloud::start), crate::keyring::kek(world, "a.kek"));
+            let server = world.agent("s").server_only().on(host).set(|c| c["server"]["ingress_nodes"] = json!(["n1", "n2"]));
+            let server = server
+                .set(|c| (c["floating_ip"], c["keyring"]) = (floating_ip_config(world, &cloud), json!({ "file": { "path": key } })))
+                .start();
+            let mut proxies = Vec::new();
+            let disk = crate::survival::Disk::mount(world, "caddy-n1");
+            cloud.project().floating_holder = Some(1);
+            for name in ["n1", "n2"] {
+                let (host, dir) = (world.host(), world.dir().join(format!("caddy-{name}")));
+                proxies.push(caddy(world, host, &dir));
+                let ingress = json!({ "directory": dir, "acme_directory": "https://127.0.0.1:1/dir" });
+                world.agent(name).on(host).client_of(&server).set(|c| c["client"]["ingress"] = ingress).start();
+                eventually("the probes are logged", || fs::metadata(dir.join("probes.log")).ok().filter(|log| log.len() > 0));
+                assert_eq!(fs::read(dir.join("requests.log")).unwrap_or_default(), b"");
+            }
+            assert_eq!(cloud.project().assignments, [0_u64; 0]);
+            disk.hang();
+            let hung = Instant::now();
+            eventually("the address moves", || (cloud.project().assignments == [2]).then_some(()));
+            eprintln!("from the hang to the request: {:?}", hung.elapsed());
+            disk.recover();
+        });
+    }
 }

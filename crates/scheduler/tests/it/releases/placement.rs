@@ -21,21 +21,21 @@ use floe_model::{
 use floe_state::{Command, Outcome, host_volumes::HostVolumeChange, volume_operations::DataChange};
 use serde_json::json;
 
-pub(super) fn capable(number: usize) -> Node {
+pub(crate) fn capable(number: usize) -> Node {
     let mut node = data_node(number);
     let attributes = [RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE, DATABASES_ATTRIBUTE, CONSOLE_ATTRIBUTE, CHILD_JOBS_ATTRIBUTE, SERVICE_HEALTH];
     node.attributes.extend(attributes.map(|name| (name.to_owned(), "true".to_owned())));
     node
 }
 
-pub(super) fn three_nodes() -> World {
+pub(crate) fn three_nodes() -> World {
     let mut w = World::default().upgraded();
     (1..=3).for_each(|number| w.add_node(capable(number)));
     w
 }
 
 /// A service with these named volumes. One whose name starts with `shared` has several writers.
-pub(super) fn writer(id: &str, count: i64, memory_mb: i64, volumes: &[&str]) -> Job {
+pub(crate) fn writer(id: &str, count: i64, memory_mb: i64, volumes: &[&str]) -> Job {
     let mount = |name: &&str| {
         let options = if name.starts_with("shared") { json!({ "access_mode": "single-node-multi-writer" }) } else { json!({}) };
         json!({ "type": "volume", "source": name, "target": format!("/{}", &name[..2]), "volume_options": options })

@@ -5,6 +5,7 @@ use crate::{
     controllers::{Controller, Next, Pass, Term},
     core::node_trust::proxy_address,
 };
+use floe_model::service::ingress::PROBE_HOST;
 use futures::future::join_all;
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -46,7 +47,7 @@ impl Controller for Probe {
 async fn responds(address: SocketAddr) -> bool {
     let request = async {
         let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(b"HEAD / HTTP/1.0\r\n\r\n").await?;
+        stream.write_all(format!("GET / HTTP/1.0\r\nHost: {PROBE_HOST}\r\n\r\n").as_bytes()).await?;
         stream.read_u8().await
     };
     matches!(timeout(PROBE_TIMEOUT, request).await, Ok(Ok(_)))

@@ -1,0 +1,198 @@
+//! Answers "what if this machine dies?" by running the real scheduler on the state without it.
+
+use crate::{
+    floating_ip::{GRACE, Health},
+    heartbeat::Timing,
+    spread, what_if,
+};
+use floe_model::{
+    Allocation, Job, JobId, JobKey, JobType, Nanos, NodeId, NodeStatus, TaskGroup, Timestamp,
+    data_volume::DataVolume,
+    health::Asker,
+    service::ingress::claimed_hostnames,
+    stage::written_volumes,
+    survival::{Effect, MachineLoss, Outage, SiteLoss, VolumeLoss},
+};
+use floe_state::{Command, State, command::NodeStatusUpdate};
+use std::collections::BTreeSet;
+
+/// What the state does not say about the cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Setup {
+    /// The IDs of the servers that vote.
+    pub voters: BTreeSet<NodeId>,
+    /// The names of the nodes that may hold the floating IP.
+    pub floating_ip_holders: Vec<String>,
+    /// When a node counts as down.
+    pub heartbeat: Timing,
+}
+
+const ADD_SERVERS: &str = "run three servers";
+
+fn seconds(time: Nanos) -> u64 {
+    time.to_std().as_secs()
+}
+
+/// The loss of one machine, which may be only a server.
+struct Case<'a> {
+    before: &'a State,
+    after: State,
+    node: &'a NodeId,
+    setup: &'a Setup,
+    loses_quorum: bool,
+    now: Timestamp,
+}
+
+/// What the loss of the machine would cost now.
+pub fn loss(state: &State, setup: &Setup, (node, name): (&NodeId, &str), now: Timestamp) -> MachineLoss {
+    let is_up = |id: &&NodeId| *id != node && state.node(id).is_none_or(|other| !other.status.is_unreachable());
+    let loses_quorum = setup.voters.contains(node) && setup.voters.iter().filter(is_up).count() * 2 <= setup.voters.len();
+    let updates = vec![NodeStatusUpdate { id: node.clone(), status: NodeStatus::Down, message: String::new() }];
+    let after = what_if::after(state, Command::UpdateNodeStatus { updates }, now);
+    let case = Case { before: state, after, node, setup, loses_quorum, now };
+    let sites: Vec<_> = state.jobs().filter(|job| is_running_service(job) && claimed_hostnames(job).next().is_some()).collect();
+    let mut loss = MachineLoss::default();
+    (loss.node_id, loss.node_name, loss.loses_quorum) = (node.clone(), name.to_owned(), loses_quorum);
+    if !sites.is_empty() {
+        loss.ingress = case.ingress();
+    }
+    loss.sites = sites.into_iter().filter_map(|job| case.site(job)).collect();
+    loss.volumes = case.volumes();
+    loss
+}
+
+fn is_running_service(job: &Job) -> bool {
+    !job.stop && matches!(job.job_type, JobType::Service | JobType::System)
+}
+
+/// The services that a site needs: those that it depends on, also through a migration, and those of its app that serve data.
+fn needed_jobs<'s>(state: &'s State, site: &'s Job) -> Vec<&'s Job> {
+    let serves_data = |job: &Job| {
+        let has_service = |group: &TaskGroup| !group.services.is_empty() || group.tasks.iter().any(|task| !task.services.is_empty());
+        job.task_groups.iter().any(has_service) && claimed_hostnames(job).next().is_none() && !written_volumes([job]).is_empty()
+    };
+    let mut pending = vec![site];
+    pending.extend(
+        site.app().into_iter().flat_map(|app| state.jobs_of_app(&site.namespace, app)).map(|job| &**job).filter(|job| serves_data(job)),
+    );
+    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    while let Some(job) = pending.pop() {
+        if seen.insert(&job.id) {
+            let keys = job.job_dependencies().map(|dependency| JobKey::new(site.namespace.clone(), JobId::new(&dependency.job)));
+            pending.extend(keys.filter_map(|key| state.job(&key)).map(|job| &**job));
+            found.extend(is_running_service(job).then_some(job));
+        }
+    }
+    found
+}
+
+impl Case<'_> {
+    fn ingress(&self) -> Effect {
+        let serving: Vec<_> = self.before.nodes().filter(|node| Health::of(node) >= Health::Draining).collect();
+        let Some(own) = serving.iter().find(|node| node.id == *self.node) else { return Effect::default() };
+        let others: Vec<_> = serving.iter().filter(|node| node.id != own.id).collect();
+        let holders = &self.setup.floating_ip_holders;
+        if others.is_empty() {
+            Effect::new(
+                Outage::Indefinite,
+                0,
+                "it is the only ingress node",
+                "make another node one, behind a floating IP or a load balancer",
+            )
+        } else if holders.is_empty() {
+            Effect::new(
+                Outage::Partial,
+                0,
+                "DNS records with its address keep sending visitors to it",
+                "add a floating IP, unless a load balancer is in front",
+            )
+        } else if !holders.contains(&own.name) {
+            Effect::default()
+        } else if !others.iter().any(|node| holders.contains(&node.name)) {
+            Effect::new(Outage::Indefinite, 0, "no other ingress node may hold the floating IP", "give another ingress node its Hetzner ID")
+        } else if self.loses_quorum {
+            Effect::new(Outage::Indefinite, 0, "if it holds the floating IP, no leader is left to move that", ADD_SERVERS)
+        } else {
+            Effect::new(Outage::Failover, seconds(GRACE) + 2, "if it holds the floating IP, that moves to another node", "")
+        }
+    }
+
+    fn site(&self, site: &Job) -> Option<SiteLoss> {
+        // The other groups of the site's job may be workers, unless they have data.
+        let is_needed =
+            |job: &Job, group: &TaskGroup| job.id != site.id || spread::is_site(group) || !DataVolume::all(job, group, "[0]").is_empty();
+        let groups = needed_jobs(self.before, site).into_iter().flat_map(|job| job.task_groups.iter().map(move |group| (job, group)));
+        let effects = groups.filter(|(job, group)| is_needed(job, group)).filter_map(|(job, group)| self.group(job, group));
+        let mut loss = SiteLoss::default();
+        loss.effect = effects.max_by_key(|effect| effect.outage == Outage::Indefinite)?;
+        (loss.namespace, loss.job_id) = (site.namespace.clone(), site.id.clone());
+        loss.hostnames = claimed_hostnames(site).map(|(host, _)| host.to_owned()).collect::<BTreeSet<_>>().into_iter().collect();
+        Some(loss)
+    }
+
+    /// `None` if an instance of the group goes on serving, or none is on the node.
+    fn group(&self, job: &Job, group: &TaskGroup) -> Option<Effect> {
+        let (key, id) = (job.key(), &job.id);
+        let is_live = |alloc: &Allocation| alloc.task_group == group.name && !alloc.is_terminal();
+        let (lost, others): (Vec<_>, Vec<_>) =
+            self.before.allocs_of_job(&key).filter(|alloc| is_live(alloc)).partition(|alloc| alloc.node_id == *self.node);
+        if lost.is_empty() || others.iter().any(|alloc| Asker::Traffic.accepts(alloc.assess().condition)) {
+            return None;
+        }
+        let is_replaced = self.after.allocs_of_job(&key).any(|alloc| is_live(alloc) && alloc.node_id != *self.node);
+        let data = DataVolume::all(job, group, &lost.first()?.name).into_iter().next();
+        let instances = if lost.len() == 1 {
+            format!("job {id:?} has its only instance there")
+        } else {
+            format!("job {id:?} has all {} instances there", lost.len())
+        };
+        Some(match data {
+            Some(volume) if !is_replaced => {
+                let remedy = "keep its backup recent, for floe node replace";
+                Effect::new(Outage::Indefinite, 0, format!("job {id:?} has its {volume} there"), remedy)
+            }
+            _ if !is_replaced => Effect::new(
+                Outage::Indefinite,
+                0,
+                format!("{instances}, and no other node can take one"),
+                "add capacity, or loosen the job's constraints",
+            ),
+            _ if self.loses_quorum => {
+                Effect::new(Outage::Indefinite, 0, format!("{instances}, and no leader is left to replace them"), ADD_SERVERS)
+            }
+            _ => {
+                let Timing { grace, .. } = self.setup.heartbeat;
+                let longest = self.setup.heartbeat.ttl(self.before.nodes().count(), 1_000).saturating_add(grace);
+                Effect::new(Outage::Restart, seconds(longest), instances, self.way_apart(job, group))
+            }
+        })
+    }
+
+    fn way_apart(&self, job: &Job, group: &TaskGroup) -> String {
+        match spread::movable(self.before, job, group, self.now) {
+            _ if group.count() < 2 => format!("give group {:?} count = 2", group.name),
+            Some(_) if spread::is_automatic(self.before, job, group) => "nothing: the leader moves one instance".to_owned(),
+            Some(alloc) => format!(
+                "set meta.\"{}\" = \"true\" in the job, or move one now: floe alloc stop -namespace {} {}",
+                spread::SPREAD_KEY,
+                job.namespace,
+                alloc.id.short()
+            ),
+            None => format!("give group {:?} the constraint distinct_hosts", group.name),
+        }
+    }
+
+    fn volumes(&self) -> Vec<VolumeLoss> {
+        let mut found = Vec::new();
+        for known in self.before.known_volumes().into_iter().filter(|known| known.volume.node_id == *self.node && !known.is_stale()) {
+            let writers = known.users.iter().filter(|user| user.writes && !user.alloc_id.is_empty());
+            let mut loss = VolumeLoss::default();
+            loss.job_ids = writers.map(|user| user.job.id.clone()).collect::<BTreeSet<_>>().into_iter().collect();
+            loss.last_backup_time =
+                known.status.as_ref().and_then(|status| status.last_backup.as_ref()).map_or(Timestamp::NEVER, |last| last.start_time);
+            (loss.namespace, loss.name) = (known.volume.namespace, known.volume.name);
+            found.extend((!loss.job_ids.is_empty()).then_some(loss));
+        }
+        found
+    }
+}
