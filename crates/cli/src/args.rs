@@ -448,21 +448,30 @@ pub(crate) enum NodeCommand {
     #[command(subcommand)]
     Meta(NodeMetaCommand),
     /// Give up a dead node: revoke it, restore its volumes on another, and move its jobs there
-    Replace {
-        /// The dead node's ID, ID prefix or name
-        node: String,
-        /// The node that takes its place
-        #[arg(long, value_name = "NODE")]
-        with: String,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
-    },
+    Replace(ReplaceNodeArgs),
     /// Revoke a client's certificate permanently and reschedule its allocations
     Revoke {
         /// Node ID, ID prefix or name; a node that is no longer listed needs its full ID
         node: String,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceNodeArgs {
+    /// The dead node's ID, ID prefix or name
+    pub(crate) node: String,
+    /// The node that takes its place
+    #[arg(long, value_name = "NODE")]
+    pub(crate) with: String,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Start the jobs of named volumes that have no backup, without their data
+    #[arg(long)]
+    pub(crate) start_empty: bool,
+    /// Delete a stale copy on the new node even if it may have writes that the backup lacks
+    #[arg(long)]
+    pub(crate) overwrite_copies: bool,
 }
 
 #[derive(Debug, Subcommand)]

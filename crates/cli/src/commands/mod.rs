@@ -128,7 +128,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             NodeCommand::Drain(args) => block_on(drain::drain(&client(global)?, &args)),
             NodeCommand::Eligibility(args) => block_on(drain::eligibility(&client(global)?, &args)),
             NodeCommand::Meta(command) => block_on(node_meta::run(&client(global)?, &command)),
-            NodeCommand::Replace { node, with, yes } => block_on(replace_node::command(&client(global)?, &node, &with, yes)),
+            NodeCommand::Replace(args) => block_on(replace_node::command(&client(global)?, &args)),
             NodeCommand::Revoke { node } => block_on(node::revoke(&client(global)?, &node)),
         },
         Command::Service { command } => match command {

@@ -138,6 +138,33 @@ fn a_dump_is_loaded_into_a_host_volume_that_is_a_mount_point() {
 }
 
 #[test]
+fn a_replacement_takes_the_place_of_a_stale_copy_and_starts_empty_only_on_request() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let projects = ["shop", "blog"].map(|name| Project { has_dumps: true, ..Project::new(name, true, false) });
+        let [shop, blog] = &projects;
+        let rows = projects.each_ref().map(|project| {
+            cluster.sh(project, "floe deploy").ok();
+            cluster.database(project).insert("saved")
+        });
+        let doomed = world.agent("n2").client_of(&cluster.agent).backs_up_to(cluster.repository.as_ref().unwrap()).start();
+        cluster.sh(shop, "floe volume move data n2; floe volume backup data").ok();
+        // Its stale copy is newer than its backup.
+        cluster.sh(blog, "floe volume backup data; floe volume move data n2").ok();
+        let wiki = Project::new("wiki", true, true);
+        cluster.sh(&wiki, "floe deploy -node n2").ok();
+        cluster.database(&wiki).insert("lost");
+        lose(world, &doomed);
+        let replace = |flags: &str| cluster.sh(&wiki, &format!("floe node replace n2 -with n1 -yes {flags}"));
+        replace("").fails(1, &["blog/data: its stale copy", "-overwrite-copies", "wiki/wiki_data: it has no backup; -start-empty"]);
+        assert_eq!((cluster.database(shop).rows, cluster.databases(blog), cluster.databases(&wiki)), (rows[0].clone(), vec![], vec![]));
+        let output = replace("-start-empty -overwrite-copies").ok();
+        assert!(output.lines().any(|line| line.starts_with("blog ") && line.contains("blog.example.com")), "{output}");
+        assert_eq!((cluster.database(blog).rows, cluster.database(&wiki).rows), (rows[1].clone(), String::new()));
+    });
+}
+
+#[test]
 fn a_compose_project_follows_its_dump_to_another_node() {
     world(|world| {
         let cluster = Cluster::start(world, true);

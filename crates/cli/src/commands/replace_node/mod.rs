@@ -1,23 +1,21 @@
 //! `floe node replace`. It derives its work from the cluster's state, so it can be repeated after a failure.
 
+mod plan;
+
 use super::{job::replace_job, resolve, rollout::confirm, volume};
 use crate::{
-    args::VolumeWaitArgs,
+    args::{ReplaceNodeArgs, VolumeWaitArgs},
     output::{self, View, row, table},
 };
 use anyhow::{Context, bail, ensure};
-use floe_api::{
-    ApiClient, Rows,
-    route::endpoint,
-    types::{VolumeOverview, VolumeRestoreRequest, VolumeSelector},
-};
+use floe_api::{ApiClient, Rows, route::endpoint, types::VolumeOverview};
 use floe_model::{
-    AllocClientStatus, Job, JobType, Nanos, Node, NodeId,
+    AllocClientStatus, Job, JobType, Nanos, NodeId,
     app::{is_pin, pinned_node},
-    data_volume::DataVolume,
     health::Asker,
     node::STORAGE_FAULT,
 };
+use plan::Plan;
 use std::{
     collections::BTreeSet,
     process::ExitCode,
@@ -32,18 +30,30 @@ struct Loss {
     id: NodeId,
     name: String,
     volumes: Vec<VolumeOverview>,
+    /// The copies that earlier moves have left, on any node.
+    stale_copies: Vec<VolumeOverview>,
     /// The jobs that use those, name the node, or ran on it.
     jobs: Vec<Job>,
 }
 
-pub(super) async fn command(client: &ApiClient, dead: &str, with: &str, is_confirmed: bool) -> anyhow::Result<View> {
+pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyhow::Result<View> {
+    let (dead, with, is_confirmed) = (args.node.as_str(), args.with.as_str(), args.yes);
     let target = client.node(resolve::node(client, with).await?.id.as_str()).await?;
     ensure!(target.is_schedulable(), "node {} takes no allocations", target.name);
     let loss = Loss::of(client, dead).await?;
-    let (restores, unsaved) = plan(client, &loss, &target).await?;
+    let mut plan = Plan::of(client, &loss, &target, args.overwrite_copies).await?;
+    std::mem::take(&mut plan.table).print();
     let question =
         format!("Revoke node {} for good, and go on from these backups on node {}? Later writes are lost.", loss.name, target.name);
     ensure!(is_confirmed || confirm(&question)?, "cancelled");
+    let names = plan.without_backup.iter().map(|lost| format!("{}/{}", lost.namespace, lost.volume.name)).collect::<Vec<_>>().join(", ");
+    let starts_empty = args.start_empty
+        || (!is_confirmed && !names.is_empty() && confirm(&format!("Start these without their data, which has no backup: {names}?"))?);
+    if !plan.stale_copies.is_empty() {
+        plan.delete_stale_copies(client).await?;
+        plan = Plan::of(client, &loss, &target, false).await?;
+    }
+    let Plan { restores, mut unsaved, without_backup, .. } = plan;
     fence(client, loss.id.as_str()).await.context("fence the node")?;
     output::line(format!("Node {} is revoked. Make sure that its machine is off.", loss.name));
     for mut job in loss.jobs.iter().filter(|job| pinned_node(job) == Some(&loss.name) && loss.name != target.name).cloned() {
@@ -51,6 +61,14 @@ pub(super) async fn command(client: &ApiClient, dead: &str, with: &str, is_confi
         job.constraints.iter_mut().filter(|constraint| is_pin(constraint)).for_each(|pin| pin.r_target.clone_from(&target.name));
         job.node_pool.clone_from(&target.node_pool);
         replace_job(&client.in_namespace(job.namespace.as_str()), job).await?;
+    }
+    for lost in without_backup {
+        if starts_empty {
+            give_up(client, lost).await.context("repeat the command once this is fixed")?;
+        } else {
+            unsaved
+                .push(format!("{}/{}: it has no backup; -start-empty starts its jobs without the data", lost.namespace, lost.volume.name));
+        }
     }
     // All start at once, because one job may wait for another's data.
     let mut started = Vec::new();
@@ -68,7 +86,7 @@ pub(super) async fn command(client: &ApiClient, dead: &str, with: &str, is_confi
     for job in loss.jobs.iter().filter(|job| job.job_type == JobType::Service) {
         await_start(&client.in_namespace(job.namespace.as_str()), job, &loss.id).await?;
     }
-    Ok(View::line(format!("Node {} has replaced node {}", target.name, loss.name)))
+    Ok(apps(client, &loss).await?.then(View::line(format!("Node {} has replaced node {}", target.name, loss.name))))
 }
 
 impl Loss {
@@ -91,6 +109,7 @@ impl Loss {
         known.retain(|(id, _)| nodes.iter().all(|node| node.id != *id || node.status.is_unreachable()));
         let (id, name) = known.pop_first().with_context(|| format!("node {dead} is up: floe node drain -move-volumes loses no write"))?;
         ensure!(known.is_empty(), "{dead:?} matches several nodes: give the ID");
+        let stale_copies = volumes.iter().filter(|found| found.moved).cloned().collect();
         volumes.retain(|found| found.volume.node_id == id && !found.moved && !(found.jobs.is_empty() && found.last_backup_time.is_never()));
         let mut displaced = everywhere.allocations(Rows::default()).await?;
         displaced
@@ -105,47 +124,37 @@ impl Loss {
                 jobs.push(job);
             }
         }
-        Ok(Self { id, name, volumes, jobs })
+        Ok(Self { id, name, volumes, stale_copies, jobs })
     }
 }
 
-/// Prints the volumes. Returns one restore for each set, and the volumes in use that cannot be restored, with the reason.
-async fn plan(client: &ApiClient, loss: &Loss, target: &Node) -> anyhow::Result<(Vec<(ApiClient, VolumeRestoreRequest)>, Vec<String>)> {
-    let mut restores = Vec::new();
-    let mut unsaved = Vec::new();
-    let mut covered = BTreeSet::new();
-    let mut rows = Vec::new();
-    for VolumeOverview { namespace, volume, jobs, .. } in &loss.volumes {
-        let client = client.in_namespace(namespace.as_str());
-        let selector = VolumeSelector { name: volume.name.clone(), kind: volume.kind.clone(), node: loss.id.to_string() };
-        let request = VolumeRestoreRequest { volume: selector, target_node: target.id.to_string(), dry_run: true, ..Default::default() };
-        let backup = match client.call(endpoint::RestoreVolume, &[], &request).await {
-            Ok(planned) => {
-                let planned = planned.value;
-                if covered.insert(planned.snapshot_id.clone()) {
-                    restores.push((client, VolumeRestoreRequest { snapshot_id: planned.snapshot_id, dry_run: false, ..request }));
-                }
-                covered.extend(planned.together.into_iter().map(|other| other.snapshot_id));
-                output::age(planned.snapshot_time.0)
-            }
-            Err(floe_api::ApiError::Refused { status: 400 | 404, message, .. }) => {
-                let is_needed =
-                    loss.jobs.iter().any(|job| job.namespace == *namespace && jobs.contains(&job.id) && writes(job, &volume.name));
-                unsaved.extend(is_needed.then(|| format!("{namespace}/{}: {message}", volume.name)));
-                format!("NOT RESTORED: {message}")
-            }
-            Err(error) => return Err(error).with_context(|| format!("nothing was changed: plan the restore of volume {:?}", volume.name)),
-        };
-        rows.push(row![namespace, volume.name, jobs.iter().map(ToString::to_string).collect::<Vec<_>>().join(","), backup]);
+/// Gives up the dead node's copy of a volume, so that its jobs start on an empty one.
+async fn give_up(client: &ApiClient, lost: &VolumeOverview) -> anyhow::Result<()> {
+    let client = client.in_namespace(lost.namespace.as_str());
+    let claims = client.call(endpoint::VolumeClaims, &[("volume_name", lost.volume.name.clone())], &()).await?.value;
+    for claim in claims.iter().filter(|claim| claim.node_id == lost.volume.node_id) {
+        client.call(endpoint::DeleteVolumeClaim(claim.id.to_string()), &[], &()).await?;
+        // An allocation that waits for its node to return is replaced only when it is stopped.
+        let allocs = client.job_allocations(claim.job_id.as_str(), 0, Nanos::ZERO).await?.value;
+        for alloc in allocs.iter().filter(|alloc| alloc.id == claim.alloc_id && !alloc.client_status.is_terminal()) {
+            client.call(endpoint::StopAllocation(alloc.id.to_string()), &[], &()).await?;
+        }
     }
-    table(["Namespace", "Volume", "Jobs", "Backup"], rows, |row| row).or("The node has no volume to restore").print();
-    Ok((restores, unsaved))
+    output::line(format!("Volume {:?} of namespace {} starts empty.", lost.volume.name, lost.namespace));
+    Ok(())
 }
 
-/// A job keeps its claim on a volume that it has left.
-fn writes(job: &Job, volume: &str) -> bool {
-    let instances = job.task_groups.iter().flat_map(|group| (0..group.count()).map(move |index| (group, format!("[{index}]"))));
-    instances.flat_map(|(group, name)| DataVolume::of_group(group, &name)).any(|data| data.name == volume)
+/// The apps that had something on the node, as they are now.
+async fn apps(client: &ApiClient, loss: &Loss) -> anyhow::Result<View> {
+    let mut all = match client.in_namespace("*").call(endpoint::Apps, &[], &()).await {
+        Err(error) if error.is_unsupported() => Vec::new(),
+        all => all?.value,
+    };
+    all.retain(|app| loss.jobs.iter().any(|job| job.namespace == app.namespace && app.jobs.iter().any(|own| own.id == job.id)));
+    let rows = table(["App", "Namespace", "Health", "URL"], &all, |app| {
+        row![app.name, app.namespace, output::status(&app.health), app.urls.join(" ")]
+    });
+    Ok(rows.titled_if_any("Apps"))
 }
 
 /// Removing a server from Raft also revokes it.

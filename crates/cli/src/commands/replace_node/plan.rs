@@ -1,0 +1,131 @@
+//! Finds what can be done for each volume of a dead node, before anything is changed.
+
+use super::Loss;
+use crate::output::{self, View, row, table};
+use anyhow::Context;
+use floe_api::{
+    ApiClient, ApiError,
+    route::endpoint,
+    types::{VolumeOverview, VolumePurgeRequest, VolumeRestoreRequest, VolumeSelector},
+};
+use floe_model::{Job, Node, data_volume::DataVolume, volume_operation::VolumeKind};
+use std::collections::BTreeSet;
+
+#[derive(Default)]
+pub(super) struct Plan<'a> {
+    /// One restore for each set.
+    pub(super) restores: Vec<(ApiClient, VolumeRestoreRequest)>,
+    /// The copies on the target that are in the way of a restore, and may be deleted.
+    pub(super) stale_copies: Vec<&'a VolumeOverview>,
+    /// The named volumes in use that have no backup. Their jobs could start on empty ones.
+    pub(super) without_backup: Vec<&'a VolumeOverview>,
+    /// The other volumes in use that cannot be restored, with the reason.
+    pub(super) unsaved: Vec<String>,
+    pub(super) table: View,
+}
+
+fn selector(found: &VolumeOverview) -> VolumeSelector {
+    VolumeSelector { name: found.volume.name.clone(), kind: found.volume.kind.clone(), node: found.volume.node_id.to_string() }
+}
+
+impl<'a> Plan<'a> {
+    pub(super) async fn of(client: &ApiClient, loss: &'a Loss, target: &Node, overwrites_copies: bool) -> anyhow::Result<Self> {
+        let (mut plan, mut covered, mut rows) = (Self::default(), BTreeSet::new(), Vec::new());
+        for lost in &loss.volumes {
+            let VolumeOverview { namespace, volume, jobs, .. } = lost;
+            let client = client.in_namespace(namespace.as_str());
+            let failure = || format!("the node was not revoked: plan the restore of volume {:?}", volume.name);
+            let request =
+                VolumeRestoreRequest { volume: selector(lost), target_node: target.id.to_string(), dry_run: true, ..Default::default() };
+            let backup = match client.call(endpoint::RestoreVolume, &[], &request).await {
+                Ok(planned) => {
+                    let planned = planned.value;
+                    if covered.insert(planned.snapshot_id.clone()) {
+                        plan.restores.push((client, VolumeRestoreRequest { snapshot_id: planned.snapshot_id, dry_run: false, ..request }));
+                    }
+                    covered.extend(planned.together.into_iter().map(|other| other.snapshot_id));
+                    output::age(planned.snapshot_time.0)
+                }
+                Err(ApiError::Refused { status: 400 | 404, message, .. }) => {
+                    plan.add_refused(&client, loss, lost, target, overwrites_copies, message).await.with_context(failure)?
+                }
+                Err(error) => return Err(error).with_context(failure),
+            };
+            rows.push(row![namespace, volume.name, jobs.iter().map(ToString::to_string).collect::<Vec<_>>().join(","), backup]);
+        }
+        plan.table = table(["Namespace", "Volume", "Jobs", "Backup"], rows, |row| row).or("The node has no volume to restore");
+        Ok(plan)
+    }
+
+    /// Records a volume whose restore the servers refuse. Returns its cell in the table.
+    async fn add_refused(
+        &mut self,
+        client: &ApiClient,
+        loss: &'a Loss,
+        lost: &'a VolumeOverview,
+        target: &Node,
+        overwrites_copies: bool,
+        mut reason: String,
+    ) -> Result<String, ApiError> {
+        let VolumeOverview { namespace, volume, jobs, .. } = lost;
+        let query = [("name", volume.name.clone()), ("kind", volume.kind.clone())];
+        let backups = match client.call(endpoint::VolumeBackups, &query, &()).await {
+            // The cluster has no repository.
+            Err(ApiError::Refused { status: 400, .. }) => Vec::new(),
+            listed => listed?.value,
+        };
+        let latest = backups.into_iter().max_by_key(|backup| backup.time);
+        let is_in_the_way = |copy: &&VolumeOverview| {
+            (&copy.namespace, &copy.volume.name, &copy.volume.kind, &copy.volume.node_id)
+                == (namespace, &volume.name, &volume.kind, &target.id)
+        };
+        let copy = loss.stale_copies.iter().find(is_in_the_way);
+        if let Some((copy, latest)) = copy.zip(latest.as_ref()) {
+            // A backup that the dead node made is from after the data had left the copy.
+            let is_older =
+                latest.node_name == loss.name && latest.id.starts_with(&lost.last_backup_id) && !has_diverged(client, copy).await?;
+            if is_older || overwrites_copies {
+                self.stale_copies.push(copy);
+                return Ok(format!("{}, in place of the stale copy on node {}", output::age(latest.time.0), target.name));
+            }
+            reason = format!(
+                "its stale copy on node {} may have writes that the backup lacks; -overwrite-copies deletes that copy",
+                target.name
+            );
+        }
+        let is_needed = loss.jobs.iter().any(|job| job.namespace == *namespace && jobs.contains(&job.id) && writes(job, &volume.name));
+        let has_nothing = latest.is_none() && lost.last_backup_time.is_never() && copy.is_none();
+        if is_needed && has_nothing && volume.kind == VolumeKind::Named.as_str() {
+            self.without_backup.push(lost);
+        } else if is_needed {
+            self.unsaved.push(format!("{namespace}/{}: {reason}", volume.name));
+        }
+        Ok(format!("NOT RESTORED: {reason}"))
+    }
+
+    pub(super) async fn delete_stale_copies(&self, client: &ApiClient) -> anyhow::Result<()> {
+        for copy in &self.stale_copies {
+            let (client, name) = (client.in_namespace(copy.namespace.as_str()), &copy.volume.name);
+            // The servers cannot know that the copy is older than a backup, and keep it while the live data is unreachable.
+            let deleted =
+                client.call(endpoint::PurgeVolume, &[("force", "true".to_owned())], &VolumePurgeRequest { volume: selector(copy) }).await;
+            deleted.with_context(|| format!("the node was not revoked: delete the stale copy of volume {name:?}"))?;
+            output::line(format!("Deleted the stale copy of volume {name:?} on node {}.", copy.volume.node_name));
+        }
+        Ok(())
+    }
+}
+
+/// Whether the copy was written after its data had gone elsewhere.
+async fn has_diverged(client: &ApiClient, copy: &VolumeOverview) -> Result<bool, ApiError> {
+    let open = client.call(endpoint::Problems, &[], &()).await?.value;
+    Ok(open.iter().any(|problem| {
+        problem.kind == "volume-diverged" && problem.object_name == copy.volume.name && problem.node_name == copy.volume.node_name
+    }))
+}
+
+/// A job keeps its claim on a volume that it has left.
+fn writes(job: &Job, volume: &str) -> bool {
+    let instances = job.task_groups.iter().flat_map(|group| (0..group.count()).map(move |index| (group, format!("[{index}]"))));
+    instances.flat_map(|(group, name)| DataVolume::of_group(group, &name)).any(|data| data.name == volume)
+}
