@@ -443,6 +443,7 @@ client {
   #   reserve_ports  = true # false if Caddy runs as a job
   #
   #   trusted_proxies = []
+  #   proxy_protocol  = []
   #   dns_provider    = { name = "hetzner", api_token = "{file./run/secrets/dns-token}" } # for DNS challenges
   # }
 

@@ -46,8 +46,9 @@ def render(tokens: list[Token]) -> str:
 
 
 def split(tokens: list[Token], separator: str = ",") -> list[list[Token]]:
-    """Splits at the separators outside angle brackets, and drops attributes."""
+    """Splits at the separators outside angle brackets, and drops attributes. A part with `#[doc(hidden)]` is no interface."""
     parts: list[list[Token]] = [[]]
+    hidden: set[int] = set()
     depth = 0
     for token in tokens:
         depth += (token == "<") - (token == ">")
@@ -55,9 +56,11 @@ def split(tokens: list[Token], separator: str = ",") -> list[list[Token]]:
             parts.append([])
         elif parts[-1] == ["#"]:
             parts[-1] = []
+            if render(token.inner) == "doc(hidden)":
+                hidden.add(len(parts) - 1)
         else:
             parts[-1].append(token)
-    return [part for part in parts if part]
+    return [part for position, part in enumerate(parts) if part and position not in hidden]
 
 
 def is_public(tokens: list[Token]) -> bool:

@@ -46,6 +46,7 @@ use floe_model::{
     Node, NodeId, NodeStatus, StringMap, TaskState, Timestamp,
     alloc::{AllocDeploymentStatus, DesiredTransition, RescheduleTracker},
     diff::JobDiff,
+    health::Instance,
     job::{JobSubmission, JobSummary},
     node::{DrainMetadata, DriverInfo, NodeReservedResources, NodeResources, SchedulingEligibility},
     resources::AllocatedResources,
@@ -547,9 +548,9 @@ pub struct PartHealth {
 
 impl AllocationListStub {
     /// What a list tells about the allocation's health.
-    pub fn instance(&self) -> floe_model::health::Instance<'_> {
+    pub fn instance(&self) -> Instance<'_> {
         let deployment = (!self.deployment_id.is_empty()).then_some(self.deployment_status.as_ref());
-        floe_model::health::Instance::new(self.client_status, &self.task_states, &self.checks, deployment)
+        Instance::new(self.client_status, &self.task_states, &self.checks, deployment)
     }
 }
 

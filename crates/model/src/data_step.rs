@@ -81,6 +81,7 @@ wire! {
         "Privileged" is_privileged: bool,
         /// The operation that `dump` or `fill` starts. Stored, but left out of responses.
         #[serde(skip_serializing_if = "Option::is_none")]
+        #[doc(hidden)]
         "Operation" operation: Option<DataOperation>,
         /// The jobs that `fetch` runs, or those of the app before `stop-writers`. Stored, but left out of responses.
         #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 string_enum! {
     /// Whether a job works. It is `starting` if only instances in their first start are missing.
+    #[non_exhaustive]
     pub enum Health { Up = "up", Starting = "starting", Degraded = "degraded", Down = "down" }
 }
 

@@ -76,7 +76,7 @@ pub enum BackupState {
 
 /// A snapshot of a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VolumeBackup {
+pub struct SavedVolume {
     /// The snapshot's ID.
     pub id: String,
     /// When it began.

@@ -3,7 +3,7 @@
 use crate::repository::Snapshot;
 use floe_model::{
     ids::short,
-    volume_backup::{BackupState, VolumeBackup, VolumeLabels},
+    volume_backup::{BackupState, SavedVolume, VolumeLabels},
     volume_operation::VolumeSet,
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -99,7 +99,7 @@ pub fn labels_of(snapshot: &Snapshot) -> Option<VolumeLabels> {
 }
 
 /// The snapshots of volumes among all snapshots of a repository, in the same order.
-pub fn volume_backups(snapshots: &[Snapshot]) -> Vec<VolumeBackup> {
+pub fn volume_backups(snapshots: &[Snapshot]) -> Vec<SavedVolume> {
     let marked: Vec<String> = snapshots.iter().filter_map(|s| value(s, INCOMPLETE_KEY)).filter(|id| id.len() >= MIN_ID_LENGTH).collect();
     let confirmed: BTreeSet<_> = snapshots.iter().filter_map(|snapshot| value(snapshot, CONFIRMS_KEY)).collect();
     let offered: BTreeSet<_> = snapshots.iter().filter_map(|snapshot| value(snapshot, OFFERS_KEY)).collect();
@@ -117,7 +117,7 @@ pub fn volume_backups(snapshots: &[Snapshot]) -> Vec<VolumeBackup> {
         } else {
             BackupState::Complete
         };
-        Some(VolumeBackup { id: snapshot.id.clone(), time: snapshot.time, state, labels: labels_of(snapshot)? })
+        Some(SavedVolume { id: snapshot.id.clone(), time: snapshot.time, state, labels: labels_of(snapshot)? })
     };
     snapshots.iter().filter_map(backup).collect()
 }

@@ -16,7 +16,7 @@ mod repository;
 mod secrets;
 
 pub use error::{Error, ErrorKind};
-pub use floe_model::volume_backup::{BackupState, IMPORTED_DUMP, PARTIAL_DUMP, UPGRADE_DUMP, VolumeBackup, VolumeLabels};
+pub use floe_model::volume_backup::{BackupState, IMPORTED_DUMP, PARTIAL_DUMP, SavedVolume, UPGRADE_DUMP, VolumeLabels};
 pub use labels::{confirmations, labels_of, tags_of, volume_backups};
 pub use launch::{LAUNCH_COMMAND, launch};
 pub use location::Settings;

@@ -33,6 +33,7 @@ EDITS = [
     ("crates/api/src/node.rs", r"(pub trait NodeApi.*\{)", r"\1 fn added(&self);", "rust floe_api::NodeApi requires"),
     ("crates/api/src/route/table/uploads.rs", "PutUpload:", "AddUpload:", "rust floe_api::Route::PutUpload variant"),
     ("crates/model/src/job.rs", "all_at_once", "atomic", "rust floe_model::Job.all_at_once"),
+    ("crates/model/src/job.rs", '"AllAtOnce"', '#[doc(hidden)] "AllAtOnce"', "rust floe_model::Job.all_at_once"),
     ("crates/model/src/job.rs", "JobUiConfig", "JobUi", "rust floe_model::job::JobUiConfig type"),
 ]
 # Changes that break nothing.

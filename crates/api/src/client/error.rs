@@ -90,8 +90,8 @@ impl ApiError {
     pub fn is_unknown_route(&self) -> bool {
         match self {
             ApiError::Refused { status: 404, message, .. } => Phrase::NoSuchRoute.is_in(message),
-            // The answer below a prefix that Nomad has, such as `/v1/volumes`.
-            ApiError::Refused { status: 501, message, .. } => Phrase::NoSuchRouteYet.is_in(message),
+            // The response below a prefix that Nomad has, such as `/v1/volumes`.
+            ApiError::Refused { status: 501, .. } => true,
             _ => false,
         }
     }

@@ -18,7 +18,7 @@ use floe_model::{
     ids::DEFAULT_NAMESPACE,
     release::{Release, ReleaseStatus},
     stage::written_volumes,
-    volume_backup::{BackupState, VolumeBackup, VolumeLabels},
+    volume_backup::{BackupState, SavedVolume, VolumeLabels},
 };
 use floe_state::State;
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ fn plan_upgrade(state: &State, new: &str) -> Option<Release> {
     Some(Release { steps, new_volumes: vec![found.place()], ..releases::deploy(state, &deploy).ok()? })
 }
 
-fn plan_stage(state: &State, backup: &VolumeBackup, now: Timestamp) -> Option<Release> {
+fn plan_stage(state: &State, backup: &SavedVolume, now: Timestamp) -> Option<Release> {
     let deploy =
         Deploy { namespace: namespace(), app: STAGE.to_owned(), jobs: vec![job(STAGE, &[STAGE, EMPTY], Value::Null)], ..Deploy::default() };
     let content = |name: &str| if name == STAGE { Content::Backup(Box::new(backup.clone())) } else { Content::Empty };
@@ -147,7 +147,7 @@ impl World {
         self.site.staged.set(content);
         let labels =
             VolumeLabels { namespace: namespace().to_string(), is_dynamic: true, name: DATA.to_owned(), ..VolumeLabels::default() };
-        let backup = VolumeBackup { id, time: self.now(), state: BackupState::Complete, labels };
+        let backup = SavedVolume { id, time: self.now(), state: BackupState::Complete, labels };
         let ended = self.carry_out(STAGE, |state| plan_stage(state, &backup, self.now())).await.expect("a deploy deletes no app");
         let is_successful = ended.status == ReleaseStatus::Successful;
         if is_successful {

@@ -16,7 +16,7 @@ use floe_model::{
     data_volume::DataVolume,
     release::JobRelease,
     stage::{volume_prefix, written_volumes},
-    volume_backup::{BackupState, VolumeBackup, VolumeLabels},
+    volume_backup::{BackupState, SavedVolume, VolumeLabels},
     volume_operation::{DataOperation, VolumeKind, VolumeRef},
 };
 use floe_state::{State, known_volumes::KnownVolume};
@@ -36,7 +36,7 @@ pub enum Content {
     /// It has none.
     Empty,
     /// From a backup in the repository.
-    Backup(Box<VolumeBackup>),
+    Backup(Box<SavedVolume>),
     /// From a backup that the release makes of this volume.
     Volume(Box<KnownVolume>),
 }
@@ -70,9 +70,9 @@ pub fn original_backup(
     state: &State,
     (stage, from): (&Namespace, &Namespace),
     volume: &DataVolume,
-    backups: &[VolumeBackup],
+    backups: &[SavedVolume],
     now: Timestamp,
-) -> Result<Option<VolumeBackup>, PlanError> {
+) -> Result<Option<SavedVolume>, PlanError> {
     let original = volume.name.strip_prefix(&volume_prefix(stage.as_str())).filter(|_| !volume.is_named).unwrap_or(&volume.name);
     let is_original = |labels: &VolumeLabels| {
         let has_name = labels.name == original || labels.name.strip_prefix(&volume_prefix(from.as_str())) == Some(original);
@@ -111,7 +111,7 @@ pub fn original_volume(state: &State, namespace: &Namespace, from: &Namespace, v
 }
 
 /// The backup that `operation` will make, without its ID.
-pub(super) fn future_backup(state: &State, operation: &DataOperation) -> VolumeBackup {
+pub(super) fn future_backup(state: &State, operation: &DataOperation) -> SavedVolume {
     let volume = &operation.volume;
     let labels = VolumeLabels {
         namespace: volume.namespace.to_string(),
@@ -126,14 +126,14 @@ pub(super) fn future_backup(state: &State, operation: &DataOperation) -> VolumeB
         dump: dump_kind(state, operation).unwrap_or_default(),
         ..VolumeLabels::default()
     };
-    VolumeBackup { id: String::new(), time: Timestamp::NEVER, state: BackupState::Complete, labels }
+    SavedVolume { id: String::new(), time: Timestamp::NEVER, state: BackupState::Complete, labels }
 }
 
 /// The step that restores `backup` into a new volume on `node`. `job` loads a dump.
 pub(super) fn fill(
     state: &State,
     namespace: &Namespace,
-    backup: &VolumeBackup,
+    backup: &SavedVolume,
     volume: &DataVolume,
     node: &Node,
     job: Option<&Job>,
@@ -176,7 +176,7 @@ pub fn plan(
                 steps.push(DataStep::new(DataAction::Create, place.clone()));
                 continue;
             }
-            Content::Backup(backup) => VolumeBackup::clone(backup),
+            Content::Backup(backup) => SavedVolume::clone(backup),
             Content::Volume(known) => {
                 steps.push(DataStep::new(DataAction::BackUp, known.volume.clone()));
                 future_backup(state, &backup_of(&known.volume, known.policy.as_ref()))

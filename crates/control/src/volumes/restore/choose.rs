@@ -8,7 +8,7 @@ use crate::volumes::{
 use floe_model::{
     Namespace, Nanos, Timestamp,
     ids::short,
-    volume_backup::{BackupState, VolumeBackup},
+    volume_backup::{BackupState, SavedVolume},
     volume_operation::{HoldReason, VolumeRef},
 };
 use floe_state::{State, known_volumes::KnownVolume};
@@ -22,14 +22,14 @@ pub fn choose_parts(
     state: &State,
     namespace: &Namespace,
     requests: Vec<Wish>,
-    backups: &[VolumeBackup],
+    backups: &[SavedVolume],
     now: Timestamp,
 ) -> Result<Vec<Part>, PlanError> {
     let (sets, mut parts) = (Sets::new(backups), Vec::<Part>::new());
     for mut request in requests {
         let selector = &request.volume;
         let by_id = select::volume(state, namespace, selector, false).ok().map(|known| known.volume).filter(|v| v.name != selector.name);
-        let is_selected = |other: &&VolumeBackup| {
+        let is_selected = |other: &&SavedVolume| {
             let labels = &other.labels;
             let is_named = by_id.as_ref().map_or(labels.name == selector.name, |volume| origin(other).key() == volume.key());
             is_named && select::is_kind(&selector.kind, labels.kind().as_str())
@@ -57,7 +57,7 @@ pub fn choose_parts(
 }
 
 /// The rest of the sets of the `named` backups.
-pub fn unnamed_parts(named: &[Part], backups: &[VolumeBackup]) -> Result<Vec<Part>, PlanError> {
+pub fn unnamed_parts(named: &[Part], backups: &[SavedVolume]) -> Result<Vec<Part>, PlanError> {
     let (sets, mut parts) = (Sets::new(backups), Vec::<Part>::new());
     for (request, backup) in named {
         let is_alone = request.only || (!request.target_name.is_empty() && request.target_name != backup.labels.name);
@@ -87,7 +87,7 @@ pub fn unnamed_parts(named: &[Part], backups: &[VolumeBackup]) -> Result<Vec<Par
 }
 
 /// The volume that was backed up, as its snapshot describes it.
-pub fn origin(backup: &VolumeBackup) -> VolumeRef {
+pub fn origin(backup: &SavedVolume) -> VolumeRef {
     let labels = &backup.labels;
     VolumeRef {
         namespace: Namespace::new(&labels.namespace),
@@ -119,7 +119,7 @@ pub(super) fn copies(state: &State, like: &VolumeRef) -> Vec<KnownVolume> {
 
 /// Whether an existing volume has this as its last backup. The backups from other nodes are then those of a volume that was deleted, as
 /// when an app was deployed again after its deletion.
-fn is_last_backup(state: &State, backup: &VolumeBackup) -> bool {
+fn is_last_backup(state: &State, backup: &SavedVolume) -> bool {
     let last = state.volume_status(&origin(backup).key()).and_then(|status| status.last_backup.as_ref());
     last.is_some_and(|last| backup.id.starts_with(&last.snapshot_id))
         && copies(state, &origin(backup)).iter().any(|known| known.volume.key() == origin(backup).key())
@@ -130,9 +130,9 @@ pub fn choose_backup(
     state: &State,
     namespace: &Namespace,
     request: &Wish,
-    mut backups: Vec<VolumeBackup>,
+    mut backups: Vec<SavedVolume>,
     now: Timestamp,
-) -> Result<VolumeBackup, PlanError> {
+) -> Result<SavedVolume, PlanError> {
     let (selector, id) = (&request.volume, request.snapshot_id.as_str());
     let existing = select::volume(state, namespace, selector, false).ok().map(|known| known.volume);
     // The ID of a dynamic volume stands for its name and node.
@@ -140,10 +140,10 @@ pub fn choose_backup(
     let name = by_id.map_or(&selector.name, |volume| &volume.name);
     let node = by_id.map_or(selector.node.as_str(), |volume| volume.node_id.as_str());
     backups.retain(|b| (name.is_empty() || b.labels.name == *name) && select::is_kind(&selector.kind, b.labels.kind().as_str()));
-    let may_be_latest = |backup: &VolumeBackup| backup.state == BackupState::Complete && backup.time <= now.plus(CLOCK_TOLERANCE);
+    let may_be_latest = |backup: &SavedVolume| backup.state == BackupState::Complete && backup.time <= now.plus(CLOCK_TOLERANCE);
     backups.retain(|b| if id.is_empty() { may_be_latest(b) } else { b.id.starts_with(id) });
     let has_several_copies = backups.last().is_some_and(|newest| copies(state, &origin(newest)).len() > 1);
-    let is_from = |b: &VolumeBackup, node: &str| {
+    let is_from = |b: &SavedVolume, node: &str| {
         select::is_node(node, &b.labels.node_name, &b.labels.node_id)
             || select::node(state, node).is_ok_and(|n| n.name == b.labels.node_name)
     };

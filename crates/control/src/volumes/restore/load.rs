@@ -12,7 +12,7 @@ use floe_model::{
     ids::short,
     release::JobRelease,
     scratch::Scratch,
-    volume_backup::{IMPORTED_DUMP, VolumeBackup},
+    volume_backup::{IMPORTED_DUMP, SavedVolume},
     volume_operation::VolumeRef,
 };
 use floe_state::State;
@@ -22,7 +22,7 @@ pub fn loader(
     state: &State,
     given: Option<&Job>,
     rigor: Rigor,
-    backup: &VolumeBackup,
+    backup: &SavedVolume,
     target: &VolumeRef,
 ) -> Result<Option<Scratch>, PlanError> {
     let labels = &backup.labels;

@@ -20,7 +20,7 @@ use floe_model::{
     app::APPS_SINCE,
     backup_policy::Consistency,
     behaviour::Behaviour,
-    volume_backup::VolumeBackup,
+    volume_backup::SavedVolume,
     volume_operation::{DataOperation, OperationKind, ReplacedData, VolumeRef},
 };
 use floe_state::State;
@@ -52,7 +52,7 @@ pub struct Wish {
 }
 
 /// One volume of a restore, and its backup.
-pub type Part = (Wish, VolumeBackup);
+pub type Part = (Wish, SavedVolume);
 
 /// The plan for one [`Part`].
 #[derive(Clone, Debug, PartialEq)]
@@ -85,7 +85,7 @@ pub fn plan(state: &State, namespace: &Namespace, (request, backup): &Part) -> R
 ///
 /// # Errors
 /// If that cannot be told.
-pub fn current(state: &State, backup: &VolumeBackup) -> Result<Option<VolumeRef>, PlanError> {
+pub fn current(state: &State, backup: &SavedVolume) -> Result<Option<VolumeRef>, PlanError> {
     Ok(target::current_volume(state, &Wish::default(), &origin(backup))?.map(|known| known.volume))
 }
 
@@ -110,7 +110,7 @@ impl Planned {
 }
 
 /// The migrations that a backup has, if it says so. Those of another namespace have other digests.
-fn migrations_of(state: &State, namespace: &Namespace, VolumeBackup { labels, .. }: &VolumeBackup) -> Option<Vec<String>> {
+fn migrations_of(state: &State, namespace: &Namespace, SavedVolume { labels, .. }: &SavedVolume) -> Option<Vec<String>> {
     (state.cluster_version() >= APPS_SINCE && !labels.release.is_empty() && *namespace == *labels.namespace)
         .then(|| labels.migrations.clone())
 }
@@ -173,7 +173,7 @@ pub fn check_partial_set(state: &State, named: &[Part], unnamed: &[Part], target
 }
 
 /// Whether `volume backup` made the set for this volume. Before there were sets, that saved the volume alone.
-fn was_requested(state: &State, backup: &VolumeBackup) -> bool {
+fn was_requested(state: &State, backup: &SavedVolume) -> bool {
     let is_of_release = state.releases().flat_map(|release| &release.backups).any(|own| own.snapshot_id == backup.id);
     !is_of_release && state.data_operation(&backup.labels.operation).is_some_and(|op| !op.is_follower() && op.scheduled_for.is_never())
 }

@@ -11,7 +11,7 @@ use crate::volumes::{
 use floe_model::{
     Namespace, Node,
     container::is_valid_name,
-    volume_backup::{RESTIC_ATTRIBUTE, VolumeBackup},
+    volume_backup::{RESTIC_ATTRIBUTE, SavedVolume},
     volume_operation::{DataOperation, OperationKind, VolumeRef},
 };
 use floe_state::{State, known_volumes::KnownVolume};
@@ -88,7 +88,7 @@ pub(super) fn plan(
     state: &State,
     namespace: &Namespace,
     request: &Wish,
-    backup: &VolumeBackup,
+    backup: &SavedVolume,
 ) -> Result<(DataOperation, VolumeRef), PlanError> {
     let mut origin = VolumeRef { namespace: namespace.clone(), ..origin(backup) };
     let mut current = current_volume(state, request, &origin)?;
@@ -134,7 +134,7 @@ fn plan_csi(
     state: &State,
     namespace: &Namespace,
     request: &Wish,
-    backup: &VolumeBackup,
+    backup: &SavedVolume,
 ) -> Result<Option<(DataOperation, VolumeRef)>, PlanError> {
     let name = if request.target_name.is_empty() { &backup.labels.name } else { &request.target_name };
     let known = match select::csi_volume(state, namespace, name) {

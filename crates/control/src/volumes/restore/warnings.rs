@@ -10,7 +10,7 @@ use crate::{
 };
 use floe_model::{
     ids::short,
-    volume_backup::{BackupState, PARTIAL_DUMP, VolumeBackup},
+    volume_backup::{BackupState, PARTIAL_DUMP, SavedVolume},
     volume_operation::{DataOperation, VolumeRef},
 };
 use floe_state::{State, known_volumes::KnownVolume};
@@ -51,8 +51,8 @@ pub fn unfenced(state: &State, volume: &VolumeRef) -> Option<String> {
 }
 
 /// Warns of a restore of a partial dump, and of one that passes over a later partial dump, which may have rows that the user wants.
-pub fn partial_warning(backup: &VolumeBackup, all: &[VolumeBackup]) -> Option<String> {
-    let is_partial = |other: &VolumeBackup| other.state == BackupState::OnRequest && other.labels.consistency == PARTIAL_DUMP;
+pub fn partial_warning(backup: &SavedVolume, all: &[SavedVolume]) -> Option<String> {
+    let is_partial = |other: &SavedVolume| other.state == BackupState::OnRequest && other.labels.consistency == PARTIAL_DUMP;
     if is_partial(backup) {
         return Some(format!("backup {} is a partial dump, and lacks the objects that were damaged", short(&backup.id)));
     }

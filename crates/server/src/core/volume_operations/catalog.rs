@@ -8,7 +8,7 @@ use floe_model::{
     ids::short,
     volume_operation::{BackupRecord, VolumeRef},
 };
-use floe_restic::{BackupState, Listing, VolumeBackup, VolumeLabels, volume_backups};
+use floe_restic::{BackupState, Listing, SavedVolume, VolumeLabels, volume_backups};
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub(crate) struct Catalog<'a> {
     state: &'a State,
     listing: &'a Listing,
     /// Oldest first.
-    pub(crate) backups: Vec<VolumeBackup>,
+    pub(crate) backups: Vec<SavedVolume>,
     /// The position of each complete backup, by ID.
     complete: BTreeMap<String, usize>,
     /// This cluster's ID.
@@ -62,7 +62,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// The record's backup. restic 0.14 reports only the first eight digits of a new snapshot's ID.
-    fn find(&self, record: &BackupRecord) -> Option<&VolumeBackup> {
+    fn find(&self, record: &BackupRecord) -> Option<&SavedVolume> {
         let (id, position) = self.complete.range(record.snapshot_id.clone()..).next()?;
         self.backups.get(*position).filter(|_| id.starts_with(&record.snapshot_id))
     }
@@ -91,7 +91,7 @@ impl<'a> Catalog<'a> {
 
     /// The backups of this cluster, and of those from which its state descends. Taking the repository over proves no descent; knowing a
     /// backup, or the node that made it, does.
-    pub(crate) fn lineage(&self) -> Vec<&VolumeBackup> {
+    pub(crate) fn lineage(&self) -> Vec<&SavedVolume> {
         let state = self.state;
         let mut nodes: BTreeSet<&str> = state.volume_statuses().map(|status| status.volume.node_id.as_str()).collect();
         nodes.extend(state.volume_claims().map(|claim| claim.node_id.as_str()));
@@ -106,7 +106,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// Says so if the state records a later backup of `volume` than `chosen`.
-    fn later_record(&self, volume: &VolumeRef, chosen: Option<&VolumeBackup>) -> Option<String> {
+    fn later_record(&self, volume: &VolumeRef, chosen: Option<&SavedVolume>) -> Option<String> {
         let record = self.state.volume_status(&volume.key())?.last_backup.as_ref()?;
         if chosen.is_some_and(|chosen| chosen.id.starts_with(&record.snapshot_id) || chosen.time > record.end_time) {
             return None;
@@ -118,7 +118,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// Why `chosen` may not be the latest backup of `volume`'s data, so that the caller has to ask for it by its ID.
-    pub(crate) fn doubt(&self, chosen: &VolumeBackup, volume: Option<&VolumeRef>) -> Option<String> {
+    pub(crate) fn doubt(&self, chosen: &SavedVolume, volume: Option<&VolumeRef>) -> Option<String> {
         let id = short(&chosen.id);
         let other_cluster = || self.lineage().iter().all(|b| b.id != chosen.id).then(|| format!("backup {id} is another cluster's"));
         let unsaved_data = || {
@@ -130,14 +130,14 @@ impl<'a> Catalog<'a> {
     }
 
     /// How `chosen`, or the lack of a backup, contradicts what the state knows about `volume`.
-    pub(crate) fn mismatch(&self, volume: &VolumeRef, chosen: Option<&VolumeBackup>) -> Option<String> {
+    pub(crate) fn mismatch(&self, volume: &VolumeRef, chosen: Option<&SavedVolume>) -> Option<String> {
         self.later_record(volume, chosen).or_else(|| self.other_data(volume, chosen?))
     }
 
     /// Says so if `chosen` is of other data, although the volume's data has a backup.
-    fn other_data(&self, volume: &VolumeRef, chosen: &VolumeBackup) -> Option<String> {
+    fn other_data(&self, volume: &VolumeRef, chosen: &SavedVolume) -> Option<String> {
         let data = self.state.data_id(&volume.key()).filter(|data| !data.is_empty())?;
-        let is_of_data = |b: &&VolumeBackup| b.state == BackupState::Complete && b.labels.data_id == data && b.labels.has_name_of(volume);
+        let is_of_data = |b: &&SavedVolume| b.state == BackupState::Complete && b.labels.data_id == data && b.labels.has_name_of(volume);
         let latest = self.backups.iter().rfind(is_of_data).filter(|_| !["", data].contains(&chosen.labels.data_id.as_str()))?;
         Some(format!("backup {} is of other data than that of {volume}, whose latest backup is {}", short(&chosen.id), short(&latest.id)))
     }
@@ -145,7 +145,7 @@ impl<'a> Catalog<'a> {
     /// The snapshots that retention removes. A history is what one job saved of one volume's data on one node. It is kept whole unless that
     /// job has a block for that data, and then a backup stays if any of the namespace's blocks for the volume keeps it.
     pub(crate) fn expired(&self, now: Timestamp) -> Vec<String> {
-        let mut grouped = BTreeMap::<_, Vec<&VolumeBackup>>::new();
+        let mut grouped = BTreeMap::<_, Vec<&SavedVolume>>::new();
         for backup in &self.backups {
             let l = &backup.labels;
             let key = (self.is_own(l), &l.namespace, l.sort_and_name(), &l.node_name, parent_of(&l.job), &l.data_id);

@@ -7,7 +7,7 @@ use floe_control::volumes::{
     sets::Sets,
 };
 use floe_model::volume_operation::{DataOperation, OperationKind, VolumeRef};
-use floe_restic::{IMPORTED_DUMP, VolumeBackup};
+use floe_restic::{IMPORTED_DUMP, SavedVolume};
 use floe_state::{State, known_volumes::VolumePolicy};
 
 /// A drill that has no backup yet.
@@ -20,8 +20,8 @@ pub(crate) fn plan(
     state: &State,
     volume: &VolumeRef,
     block: &VolumePolicy,
-    chosen: &VolumeBackup,
-    backups: &[VolumeBackup],
+    chosen: &SavedVolume,
+    backups: &[SavedVolume],
 ) -> Result<Vec<DataOperation>, String> {
     let node = capable_node(state, volume, true)?;
     if !state.knows_dumps(volume) {
@@ -29,7 +29,7 @@ pub(crate) fn plan(
     }
     let rest = Sets::new(backups).rest(chosen).ok_or("the backup's set is incomplete")?;
     let others = state.saved_with(volume);
-    let is_of = |backup: &VolumeBackup, other: &VolumeRef| backup.labels.has_name_of(other);
+    let is_of = |backup: &SavedVolume, other: &VolumeRef| backup.labels.has_name_of(other);
     let mut members = vec![(volume, chosen)];
     members.extend(others.iter().filter_map(|other| Some((other, *rest.iter().find(|backup| is_of(backup, other))?))));
     let dumped = block.job.group(&block.group).and_then(|group| block.policy.dumped(group, &block.alloc_name));
@@ -39,7 +39,7 @@ pub(crate) fn plan(
     let volumes = members.iter().map(|(volume, _)| (*volume, volume.name.as_str())).collect();
     let mut scratch =
         Some(scratch_job::plan(&block.job, &Purpose { volumes, dump, is_drill: true, rigor: Rigor::Strict, is_imported, node })?);
-    let operation = |(volume, backup): (_, &VolumeBackup)| DataOperation {
+    let operation = |(volume, backup): (_, &SavedVolume)| DataOperation {
         snapshot_id: backup.id.clone(),
         scratch: scratch.take(),
         ..drill_of(volume, block)

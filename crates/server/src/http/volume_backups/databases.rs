@@ -30,7 +30,7 @@ use floe_model::{
     release::JobRelease,
     volume_operation::DataOperation,
 };
-use floe_restic::VolumeBackup;
+use floe_restic::SavedVolume;
 use floe_state::State;
 use futures::{StreamExt, stream};
 use std::io;
@@ -39,7 +39,7 @@ use tokio_util::io::ReaderStream;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The backup that `part` names, if the caller may read it, and all of its namespace.
-async fn choose(ctx: &Ctx, state: &State, part: VolumeRestorePart) -> Result<(VolumeBackup, Vec<VolumeBackup>), Failure> {
+async fn choose(ctx: &Ctx, state: &State, part: VolumeRestorePart) -> Result<(SavedVolume, Vec<SavedVolume>), Failure> {
     let namespace = select::namespace(ctx)?;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     if part.volume.name.is_empty() {
@@ -133,7 +133,7 @@ pub(super) fn admit(ctx: &Ctx, state: &State, namespace: &Namespace, job: Option
 }
 
 /// Warns of a database's files that were read without a stop.
-pub(super) fn torn_warning(state: &State, backup: &VolumeBackup) -> Option<String> {
+pub(super) fn torn_warning(state: &State, backup: &SavedVolume) -> Option<String> {
     let labels = &backup.labels;
     let job = state.job(&JobKey::new(Namespace::new(&labels.namespace), JobId::new(&labels.job)))?;
     let (group, _) = writer(job, &origin(backup))?;

@@ -10,7 +10,7 @@ use crate::{
 };
 use floe_api::types::VolumeSelector;
 use floe_model::{acl::Capability, volume_operation::VolumeKind};
-use floe_restic::{BackupState, IMPORTED_DUMP, VolumeBackup, VolumeLabels};
+use floe_restic::{BackupState, IMPORTED_DUMP, SavedVolume, VolumeLabels};
 use floe_state::known_volumes::VolumePolicy;
 
 pub(in crate::http) async fn dump(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -59,5 +59,5 @@ pub(in crate::http) async fn dump(ctx: &Ctx) -> Result<Reply, Failure> {
         repository.offer_dump(&summary.snapshot, &labels.node_name).await.map(|()| summary.snapshot)
     };
     let id = stored.await.map_err(|error| repository_failure(error.to_string()))?;
-    Reply::plain(&views::backup(&VolumeBackup { id, time: server.now(), state: BackupState::OnRequest, labels }))
+    Reply::plain(&views::backup(&SavedVolume { id, time: server.now(), state: BackupState::OnRequest, labels }))
 }

@@ -28,7 +28,7 @@ use floe_model::{
     backup_policy::VOLUME_BACKUPS_SINCE,
     volume_operation::{DataOperation, VolumeKey},
 };
-use floe_restic::{BackupState, Listing, VolumeBackup, volume_backups};
+use floe_restic::{BackupState, Listing, SavedVolume, volume_backups};
 use floe_state::{Change, Command, State, Table, Topic, known_volumes::KnownVolume, volume_operations::DataChange};
 use std::sync::Arc;
 
@@ -169,13 +169,13 @@ pub(super) async fn list_repository(ctx: &Ctx) -> Result<Listing, Failure> {
 }
 
 /// The backups that can be restored, in the namespaces that the request selects and the caller may see. Oldest first.
-fn visible_backups(ctx: &Ctx, listing: &Listing) -> Vec<VolumeBackup> {
+fn visible_backups(ctx: &Ctx, listing: &Listing) -> Vec<SavedVolume> {
     let mut backups = volume_backups(&listing.snapshots);
     backups.retain(|backup| is_restorable(backup) && ctx.selects_namespace(&Namespace::new(&backup.labels.namespace)));
     backups
 }
 
-pub(super) fn is_restorable(backup: &VolumeBackup) -> bool {
+pub(super) fn is_restorable(backup: &SavedVolume) -> bool {
     matches!(backup.state, BackupState::Complete | BackupState::OnRequest)
 }
 

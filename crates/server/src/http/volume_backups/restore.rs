@@ -29,7 +29,7 @@ use floe_model::{
     acl::Capability,
     volume_operation::{DataOperation, VolumeRef},
 };
-use floe_restic::VolumeBackup;
+use floe_restic::SavedVolume;
 use floe_scheduler::volumes::{check_restart, check_target};
 use floe_state::{State, volume_operations::MAX_RUNNING_OPERATIONS};
 
@@ -88,7 +88,7 @@ async fn launch(
     state: &State,
     request: &VolumeRestoreRequest,
     mut operations: Vec<DataOperation>,
-    backups: &[VolumeBackup],
+    backups: &[SavedVolume],
 ) -> Result<Reply, Failure> {
     let mut found = run_blocking(|| restore::warnings(state, &operations));
     let chosen = backups.iter().filter(|backup| operations.iter().any(|operation| operation.snapshot_id == backup.id));
@@ -107,7 +107,7 @@ async fn launch(
 }
 
 /// What may be wrong with the data of `backup`, which is one of `all`.
-pub(in crate::http) fn backup_warnings(state: &State, backup: &VolumeBackup, all: &[VolumeBackup]) -> Vec<String> {
+pub(in crate::http) fn backup_warnings(state: &State, backup: &SavedVolume, all: &[SavedVolume]) -> Vec<String> {
     databases::torn_warning(state, backup).into_iter().chain(restore::partial_warning(backup, all)).collect()
 }
 

@@ -31,7 +31,7 @@ use floe_model::{
     data_volume::is_local,
     volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
 };
-use floe_restic::VolumeBackup;
+use floe_restic::SavedVolume;
 use floe_scheduler::volumes::{check_restart, check_target, choose_node};
 use floe_state::{
     Command, Entry, Outcome, Stamp, State,
@@ -69,7 +69,7 @@ pub(super) fn rehearse(ctx: &Ctx, state: &State, operations: &[DataOperation]) -
 }
 
 /// Starts the operations, which restore `backups`, if any. For a repeated idempotency token, it returns the earlier ones instead.
-pub(super) async fn submit(ctx: &Ctx, operations: Vec<DataOperation>, backups: &[VolumeBackup]) -> Result<Reply, Failure> {
+pub(super) async fn submit(ctx: &Ctx, operations: Vec<DataOperation>, backups: &[SavedVolume]) -> Result<Reply, Failure> {
     let (index, outcome) = ctx.write(command(ctx, operations)).await?;
     let Outcome::Id(id) = outcome else {
         return Err(Failure::internal(format!("unexpected outcome of starting an operation: {outcome:?}")));
@@ -81,7 +81,7 @@ pub(super) async fn submit(ctx: &Ctx, operations: Vec<DataOperation>, backups: &
 
 /// Responds with the running operation that does what `wanted` would, because a request for another volume of its set has started it. A caller
 /// may so name each volume in turn, without waiting.
-pub(super) fn join(ctx: &Ctx, state: &State, wanted: &DataOperation, backups: &[VolumeBackup]) -> Option<Result<Reply, Failure>> {
+pub(super) fn join(ctx: &Ctx, state: &State, wanted: &DataOperation, backups: &[SavedVolume]) -> Option<Result<Reply, Failure>> {
     let running = state.operation_on(&wanted.target.as_ref().unwrap_or(&wanted.volume).key())?;
     let is_same = (running.kind, running.consistency, &running.snapshot_id, running.scheduled_for, &running.volume.namespace)
         == (wanted.kind, wanted.consistency, &wanted.snapshot_id, wanted.scheduled_for, &wanted.volume.namespace);

@@ -95,7 +95,7 @@ pub(super) fn started<'a>(
     ctx: &Ctx,
     first: &DataOperation,
     rest: impl IntoIterator<Item = &'a DataOperation>,
-    backups: &[floe_restic::VolumeBackup],
+    backups: &[floe_restic::SavedVolume],
 ) -> VolumeOperationDetails {
     let time = |op: &DataOperation| backups.iter().find(|backup| backup.id == op.snapshot_id).map(|backup| backup.time).unwrap_or_default();
     let member = |op| {
@@ -132,7 +132,7 @@ fn describe(op: &DataOperation) -> &'static str {
     }
 }
 
-pub(super) fn backup(backup: &floe_restic::VolumeBackup) -> VolumeBackup {
+pub(super) fn backup(backup: &floe_restic::SavedVolume) -> VolumeBackup {
     let labels = backup.labels.clone();
     VolumeBackup {
         id: backup.id.clone(),

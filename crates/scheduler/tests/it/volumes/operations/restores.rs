@@ -6,11 +6,11 @@ use floe_control::volumes::restore::{self, Wish};
 use floe_control::volumes::select::Selector;
 use floe_model::{
     NodeStatus, Timestamp,
-    volume_backup::{BackupState, RESTIC_ATTRIBUTE, VolumeBackup, VolumeLabels},
+    volume_backup::{BackupState, RESTIC_ATTRIBUTE, SavedVolume, VolumeLabels},
     volume_operation::VolumeSet,
 };
 
-fn backup(id: &str, name: &str, node: usize) -> VolumeBackup {
+fn backup(id: &str, name: &str, node: usize) -> SavedVolume {
     let at = named(node);
     let labels = VolumeLabels {
         namespace: "default".to_owned(),
@@ -20,10 +20,10 @@ fn backup(id: &str, name: &str, node: usize) -> VolumeBackup {
         node_id: at.node_id.to_string(),
         ..VolumeLabels::default()
     };
-    VolumeBackup { id: id.to_owned(), time: Timestamp(1), state: BackupState::Complete, labels }
+    SavedVolume { id: id.to_owned(), time: Timestamp(1), state: BackupState::Complete, labels }
 }
 
-fn in_set(mut backup: VolumeBackup, set: &str) -> VolumeBackup {
+fn in_set(mut backup: SavedVolume, set: &str) -> SavedVolume {
     backup.labels.set = Some(VolumeSet { id: set.to_owned(), size: 2 });
     backup
 }
@@ -47,7 +47,7 @@ fn wish(change: impl FnOnce(&mut Wish)) -> Wish {
 }
 
 /// As in `b2 in place data@n1`, for each volume of the restore.
-fn plan(w: &World, wish: Wish, backups: &[VolumeBackup]) -> Result<String, String> {
+fn plan(w: &World, wish: Wish, backups: &[SavedVolume]) -> Result<String, String> {
     let namespace = "default".into();
     let named = restore::choose_parts(&w.state, &namespace, vec![wish], backups, w.now).map_err(|error| error.to_string())?;
     let unnamed = restore::unnamed_parts(&named, backups).map_err(|error| error.to_string())?;
@@ -66,7 +66,7 @@ fn plan(w: &World, wish: Wish, backups: &[VolumeBackup]) -> Result<String, Strin
 }
 
 #[track_caller]
-fn assert_plans(w: &World, table: Vec<(Wish, Vec<VolumeBackup>, Result<&str, &str>)>) {
+fn assert_plans(w: &World, table: Vec<(Wish, Vec<SavedVolume>, Result<&str, &str>)>) {
     for (wish, backups, expected) in table {
         match (plan(w, wish.clone(), &backups), expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{wish:?}"),
@@ -80,8 +80,8 @@ fn assert_plans(w: &World, table: Vec<(Wish, Vec<VolumeBackup>, Result<&str, &st
 fn each_request_has_its_backup_and_its_effect() {
     let two = || vec![backup("b1", "data", 1), backup("b2", "data", 1)];
     let in_place = || wish(|wish| wish.in_place = true);
-    let later = |state| [two(), vec![VolumeBackup { state, ..backup("b3", "data", 1) }]].concat();
-    let future = [two(), vec![VolumeBackup { time: Timestamp(i64::MAX), ..backup("b3", "data", 1) }]].concat();
+    let later = |state| [two(), vec![SavedVolume { state, ..backup("b3", "data", 1) }]].concat();
+    let future = [two(), vec![SavedVolume { time: Timestamp(i64::MAX), ..backup("b3", "data", 1) }]].concat();
     let set = || vec![in_set(backup("b1", "data", 1), "s"), in_set(backup("f1", "files", 1), "s"), in_set(backup("b2", "data", 1), "t")];
     let with = |base: Wish, id: &str, name: &str, node: &str| Wish {
         snapshot_id: id.into(),

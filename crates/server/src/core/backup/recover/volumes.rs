@@ -5,13 +5,13 @@ use floe_model::{
     ids::short,
     volume_operation::{HoldReason, VolumeKey, VolumeRef},
 };
-use floe_restic::{BackupState, VolumeBackup};
+use floe_restic::{BackupState, SavedVolume};
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The volumes that have a claim or a backup, and whose node is gone. Left out are stale copies, volumes whose claims the user has
 /// deleted, and those that the node's successor already has.
-pub(super) fn lost(state: &State, backups: &[VolumeBackup]) -> Vec<LostVolume> {
+pub(super) fn lost(state: &State, backups: &[SavedVolume]) -> Vec<LostVolume> {
     let claimed = state.volume_claims().filter(|claim| !claim.released).map(|claim| state.claimed_volume(claim));
     // Purging a job releases its claims too, but leaves the data for its next run.
     let deleted = state.volume_claims().filter(|claim| claim.released && state.job(&claim.job_key()).is_some());
@@ -37,10 +37,10 @@ pub(super) fn lost(state: &State, backups: &[VolumeBackup]) -> Vec<LostVolume> {
     volumes.into_values().collect()
 }
 
-fn describe(state: &State, volume: VolumeRef, backups: &[VolumeBackup]) -> LostVolume {
+fn describe(state: &State, volume: VolumeRef, backups: &[SavedVolume]) -> LostVolume {
     // After a move, the last backup is one that the previous node made.
     let recorded = state.volume_status(&volume.key()).and_then(|status| status.last_backup.as_ref()).map(|last| last.snapshot_id.as_str());
-    let is_of_volume = |backup: &&VolumeBackup| {
+    let is_of_volume = |backup: &&SavedVolume| {
         // restic 0.14 reports short IDs.
         let is_recorded = recorded.is_some_and(|id| backup.id.starts_with(id));
         backup.state == BackupState::Complete
@@ -59,21 +59,21 @@ fn describe(state: &State, volume: VolumeRef, backups: &[VolumeBackup]) -> LostV
     }
 }
 
-fn has_name_of(backup: &VolumeBackup, volume: &VolumeRef) -> bool {
+fn has_name_of(backup: &SavedVolume, volume: &VolumeRef) -> bool {
     backup.labels.has_name_of(volume)
 }
 
 /// A warning for each volume whose newest backup is not among those to restore, because the state does not say where it belongs.
-pub(super) fn passed_over(state: &State, lost: &[LostVolume], backups: &[VolumeBackup]) -> Vec<String> {
+pub(super) fn passed_over(state: &State, lost: &[LostVolume], backups: &[SavedVolume]) -> Vec<String> {
     // The backups are in the order of time, so the newest of each volume remains.
     let complete = backups.iter().filter(|backup| backup.state == BackupState::Complete && !backup.labels.is_csi);
     let newest: BTreeMap<_, _> = complete.map(|b| ((&b.labels.namespace, b.labels.is_named, &b.labels.name), b)).collect();
-    let is_covered = |backup: &VolumeBackup| {
+    let is_covered = |backup: &SavedVolume| {
         let is_planned = lost.iter().any(|lost| lost.snapshot_id == backup.id);
         let is_back = |volume: &VolumeRef| has_name_of(backup, volume) && state.node(&volume.node_id).is_some();
         is_planned || state.volume_statuses().any(|status| is_back(&status.volume))
     };
-    let describe = |VolumeBackup { id, labels, .. }: &VolumeBackup| {
+    let describe = |SavedVolume { id, labels, .. }: &SavedVolume| {
         format!(
             "backup {} from node {} is the newest of volume {:?} in namespace {:?}, and is not restored: the volume was deleted or given up, \
              or was created or moved after the cluster's snapshot. If you need it, use `floe volume restore -backup ID` before its job runs",
@@ -88,7 +88,7 @@ pub(super) fn passed_over(state: &State, lost: &[LostVolume], backups: &[VolumeB
 
 /// A warning for each app whose data comes from a release that the state does not have. Only a release with a migration is followed by a
 /// cluster snapshot, so the backups can be ahead of the jobs.
-pub(super) fn newer_than_jobs(state: &State, lost: &[LostVolume], backups: &[VolumeBackup]) -> Vec<String> {
+pub(super) fn newer_than_jobs(state: &State, lost: &[LostVolume], backups: &[SavedVolume]) -> Vec<String> {
     let mut newest = BTreeMap::<(&str, &str), u64>::new();
     for labels in backups.iter().filter(|backup| lost.iter().any(|lost| lost.snapshot_id == backup.id)).map(|backup| &backup.labels) {
         if let Some((app, number)) = labels.release.rsplit_once('/').and_then(|(app, number)| Some((app, number.parse::<u64>().ok()?))) {
