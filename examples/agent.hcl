@@ -444,6 +444,7 @@ client {
   #
   #   trusted_proxies = []
   #   proxy_protocol  = []
+  #   spool_directory = ""
   #   dns_provider    = { name = "hetzner", api_token = "{file./run/secrets/dns-token}" } # for DNS challenges
   # }
 

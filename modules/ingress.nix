@@ -10,6 +10,7 @@ let
   cfg = config.services.floe;
   inherit (cfg.client) ingress;
   directory = "/var/lib/floe-ingress";
+  spool = "/run/floe-ingress";
 in
 {
   options.services.floe.client.ingress = {
@@ -77,6 +78,7 @@ in
     ];
     services.floe.settings.client.ingress = {
       inherit directory;
+      spool_directory = spool;
       trusted_proxies = lib.mkIf (ingress.trustedProxies != [ ]) ingress.trustedProxies;
       proxy_protocol = lib.mkIf (ingress.proxyProtocol != [ ]) ingress.proxyProtocol;
       dns_provider = lib.mkIf (ingress.dnsProvider != { }) ingress.dnsProvider;
@@ -111,8 +113,13 @@ in
         LoadCredential = lib.mapAttrsToList (name: path: "${name}:${path}") ingress.credentials;
         SetCredential = lib.mapAttrsToList (name: _: "${name}:\\n") ingress.credentials;
         User = "floe-ingress";
-        StateDirectory = "floe-ingress";
+        # Caddy owns the mount point, so that it can still log there after a rollback to a unit without the spool.
+        StateDirectory = "floe-ingress floe-ingress/spool";
         StateDirectoryMode = "0700";
+        RuntimeDirectory = "floe-ingress";
+        RuntimeDirectoryMode = "0700";
+        RuntimeDirectoryPreserve = true;
+        BindPaths = "${spool}:${directory}/spool";
         WorkingDirectory = directory;
         Environment = [
           "XDG_CONFIG_HOME=${directory}"

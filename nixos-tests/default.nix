@@ -75,6 +75,7 @@ builtins.listToAttrs (
       "firewall"
       "gpu-cdi"
       "grow"
+      "hung-disk"
       "install"
       "jobs-converge"
       "jobs-declared"

@@ -163,7 +163,7 @@ let
         })
         {
           check = {
-            inherit (cluster) assume;
+            inherit (cluster) assume survive;
             isStrict = !keepsOld "flake-findings";
             machines = builtins.attrNames (hosts // forPools (_: null));
             copies = machine.max or 1;

@@ -53,6 +53,7 @@ let
     variables = { };
     objects = { };
     assume = { };
+    survive = [ ];
   };
   poolKeys = {
     min = 0;
@@ -655,6 +656,9 @@ let
     ) "a list of vendors and types, such as [ \"amd/gpu\" ]";
     meta = rule (value: isAttrs value && all isString (builtins.attrValues value)) "a set of strings";
   };
+  surviveErrors = when (
+    !(isStrings cluster.survive)
+  ) "cluster.survive: must be a list of apps or jobs, such as [ \"shop\" ]";
   assumeErrors =
     if !(isAttrs cluster.assume) then
       [ "cluster.assume: must be a set, such as { jobs = [ \"db\" ]; }" ]
@@ -1286,6 +1290,7 @@ let
     ++ variableErrors
     ++ objectErrors
     ++ assumeErrors
+    ++ surviveErrors
     ++ federationErrors
     ++ when (
       has cluster "bindWildcardDefaultHostNetwork" && !(isBool cluster.bindWildcardDefaultHostNetwork)

@@ -182,6 +182,17 @@ builtins.mapAttrs (_: run) {
   };
 
   with-ingress = correct { hosts.web-1.ingress = true; } site;
+  must-survive =
+    acme {
+      hosts.web-1.ingress = true;
+      cluster.survive = [ "a" ];
+    } { a = site; }
+    // {
+      says = "it stops if web-1 dies, because it is the only ingress node";
+    };
+  unknown-survivor = acme { cluster.survive = [ "shop" ]; } { a = job { }; } // {
+    says = ''cluster.survive: there is no declared app or job with a host name called "shop"'';
+  };
   with-gpu = correct { hosts.gpu-1.gpu = true; } withGpu;
   with-repository = correct { cluster.backup.repository = "s3:https://s3.example.com/b"; } backedUp;
   with-declared-key = correct {

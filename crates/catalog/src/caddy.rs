@@ -85,6 +85,8 @@ pub struct Inputs<'a> {
     pub issuer: Option<&'a str>,
     /// What is logged about each request.
     pub logging: Logging,
+    /// Whether the logs go to a directory in memory.
+    pub has_spool: bool,
 }
 
 impl Inputs<'_> {
@@ -133,7 +135,7 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     let mut logs = json!({ "default": { "exclude": ["admin.api", request_log::LOGGER] } });
     if inputs.logging != Logging::Nothing {
         set(&mut https, "logs", json!({}));
-        set(&mut logs, "requests", request_log::log());
+        set(&mut logs, "requests", request_log::log(inputs.has_spool));
     }
     if inputs.trusts_proxies() {
         set(&mut https, "trusted_proxies", json!({ "source": "static", "ranges": trusted_proxies }));
@@ -144,14 +146,14 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
     let mut http = server(http_port, http_routes.chain([probe, not_found]).collect());
     if inputs.logging != Logging::Nothing {
         set(&mut http, "logs", json!({ "logger_names": { PROBE_HOST: ["probe"] }, "skip_unmapped_hosts": true }));
-        set(&mut logs, "probes", request_log::probe_log());
+        set(&mut logs, "probes", request_log::probe_log(inputs.has_spool));
     }
     if let Some(wrapper) = inputs.proxy_protocol() {
         set(&mut http, "listener_wrappers", json!([wrapper]));
         set(&mut https, "listener_wrappers", json!([wrapper, { "wrapper": "tls" }]));
     }
     json!({
-        "admin": { "listen": format!("unix/{ADMIN_SOCKET}"), "origins": [ADMIN_HOST] },
+        "admin": admin(),
         "logging": { "logs": logs },
         "storage": { "module": "file_system", "root": inputs.storage },
         "apps": {
@@ -160,6 +162,16 @@ pub fn config(inputs: &Inputs<'_>, certificates: &Certificates) -> Value {
             "pki": { "certificate_authorities": { "local": { "install_trust": false } } },
         },
     })
+}
+
+/// A configuration without ports, so that browsers and load balancers take the next address.
+pub fn closed(storage: &str) -> Value {
+    let logs = json!({ "default": { "exclude": ["admin.api"] } });
+    json!({ "admin": admin(), "logging": { "logs": logs }, "storage": { "module": "file_system", "root": storage } })
+}
+
+fn admin() -> Value {
+    json!({ "listen": format!("unix/{ADMIN_SOCKET}"), "origins": [ADMIN_HOST] })
 }
 
 fn set(object: &mut Value, field: &str, value: Value) {

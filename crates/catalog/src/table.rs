@@ -3,6 +3,7 @@
 use crate::AddressRange;
 use floe_model::{
     Namespace, ServiceRegistration,
+    container::compose::{PEER_SERVICE_PREFIX, PeerName},
     service::feed::{CatalogFrame, CatalogVersion, Instance, InstanceKey},
 };
 use imbl::OrdMap;
@@ -114,6 +115,16 @@ impl Catalog {
     /// The address of an instance's service.
     pub fn address_of(&self, instance: &Instance) -> Option<Ipv4Addr> {
         self.services.get(&service_key(&instance.key))?.address
+    }
+
+    /// The addresses of the namespace's Compose services that have a wanted name.
+    pub fn compose_peers(&self, namespace: &Namespace, is_wanted: impl Fn(PeerName<'_>) -> bool) -> Vec<Ipv4Addr> {
+        let from: ServiceKey = (PEER_SERVICE_PREFIX.to_owned(), Namespace::default());
+        let peers = self.services.range(from..).take_while(|((name, _), _)| name.starts_with(PEER_SERVICE_PREFIX));
+        let has_name = |service: &Service| {
+            service.instances.values().flat_map(|instance| &instance.tags).filter_map(|tag| PeerName::parse(tag)).any(&is_wanted)
+        };
+        peers.filter(|((_, own), service)| own == namespace && has_name(service)).filter_map(|(_, service)| service.address).collect()
     }
 
     /// All service addresses.

@@ -18,6 +18,8 @@ pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth
 #[derive(Default)]
 pub(crate) struct Extension {
     pub(crate) node: Option<String>,
+    /// Whether the services that need nothing of the project's node run on any.
+    pub(crate) spread: bool,
     /// The host network of the ports that name no address.
     pub(crate) host_network: Option<String>,
     /// The default of the services' `backup`.
@@ -35,6 +37,7 @@ impl Extension {
         let exclude = fields.strings("exclude")?.iter().map(|path| normalize(path)).collect();
         let mut extension = Self {
             node: fields.string("node")?,
+            spread: fields.flag("spread")?,
             host_network: fields.string("host_network")?,
             backup: fields.take("backup"),
             exclude,
@@ -45,7 +48,7 @@ impl Extension {
             extension.middlewares.insert(name.to_ascii_lowercase(), Rules::take(&mut fields)?);
             fields.finish("allow or basic_auth")?;
         }
-        fields.finish("app, node, host_network, backup, exclude or middlewares").map(|()| extension)
+        fields.finish("app, node, spread, host_network, backup, exclude or middlewares").map(|()| extension)
     }
 }
 

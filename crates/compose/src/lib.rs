@@ -134,6 +134,8 @@ pub struct Conversion {
     pub jobs: Vec<JobFile>,
     /// Whether the jobs have a `node` variable.
     pub needs_node: bool,
+    /// Whether `x-floe.spread` applies: the services reach each other through ports of their nodes, and some jobs name no node.
+    pub is_spread: bool,
     /// The node that the caller or the project names.
     pub node: Option<String>,
     /// The images that are not built, and whether `pull_policy` asks for the newest.

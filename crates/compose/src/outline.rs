@@ -25,6 +25,8 @@ pub(crate) struct Outline {
     pub(crate) build_context: Option<String>,
     /// Whether it runs to completion, as a batch job.
     pub(crate) is_one_shot: bool,
+    /// Whether it publishes a port, or uses the node's devices or namespaces.
+    uses_node: bool,
     /// Its host names in each of its networks.
     pub(crate) names: BTreeMap<String, BTreeSet<String>>,
     pub(crate) mounts: Vec<Mount>,
@@ -127,6 +129,9 @@ impl Outline {
         outline.add_volumes(project, name, &fields.path)?;
         outline.take_names(project, name, fields, out)?;
         outline.dependencies = fields.pairs("depends_on")?.into_iter().map(|entry| dependency(entry, out)).collect::<Result<_, _>>()?;
+        outline.uses_node = !fields.clone().list("ports").is_empty()
+            || ["devices", "privileged", "pid", "cpuset"].iter().any(|key| fields.has(key))
+            || ["network_mode", "ipc", "uts"].iter().any(|key| fields.clone().take(key).is_some_and(|mode| mode.str() == Ok("host")));
         let serves = ["ports", "expose", "healthcheck"].iter().any(|key| fields.has(key));
         outline.is_one_shot = !project.input.options.job_per_service
             && !serves
@@ -194,6 +199,17 @@ impl Outline {
             self.names.insert(project.network("default"), own);
         }
         Ok(())
+    }
+
+    /// Whether the service would lose something on another node than its project's. Each node gets its own copy of the project's files,
+    /// which is as good while no service writes them. The other projects in an external network resolve only their node's names.
+    pub(crate) fn needs_project_node(&self, project: &Project<'_>) -> bool {
+        let has_data = |mount: &Mount| match &mount.origin {
+            Origin::Tmpfs { .. } => false,
+            Origin::Project(path) => project.overlapping(path).any(|(_, other)| !other.is_read_only),
+            _ => true,
+        };
+        self.uses_node || self.mounts.iter().any(has_data) || self.names.keys().any(|network| !project.owns_network(network))
     }
 
     fn depend_on(&mut self, service: &str, node: &Node) {

@@ -11,6 +11,7 @@ use crate::{
     routes, service,
 };
 use floe_model::container::network_volume::NetworkVolume;
+use floe_model::{container::compose::PEER_NAMES_ATTRIBUTE, survival::SPREAD_KEY};
 use std::collections::BTreeMap;
 
 /// The length of a DNS label.
@@ -133,8 +134,11 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
         project.services.entry(route.service.clone()).and_modify(|outline| outline.routes.push(route));
     }
     out.node = input.node.map(str::to_owned).or(project.extension.node.clone());
-    let own_prefix = format!("{}_", project.name);
-    out.needs_node = services.len() > 1 || out.node.is_some() || project.networks.values().any(|name| !name.starts_with(&own_prefix));
+    out.is_spread = project.extension.spread && input.options.job_per_service;
+    if project.extension.spread && !out.is_spread {
+        out.skip("x-floe.spread", "only floe deploy spreads a project");
+    }
+    out.needs_node = services.len() > 1 || out.node.is_some() || project.networks.values().any(|name| !project.owns_network(name));
     if services.is_empty() {
         out.refuse("services", "no service is left to run");
     }
@@ -159,7 +163,7 @@ fn add_jobs(project: &Project<'_>, services: Vec<Keys>, out: &mut Conversion) ->
         out.budget.check("services")?;
     }
     for ((is_service, id), groups) in jobs {
-        let text = job_text(id, !is_service, groups, out)?;
+        let text = job_text(id, !is_service, out.is_spread && project.is_movable(id), groups, out)?;
         out.jobs.push(JobFile { id: id.to_owned(), text, is_batch: !is_service });
     }
     Ok(())
@@ -168,6 +172,15 @@ fn add_jobs(project: &Project<'_>, services: Vec<Keys>, out: &mut Conversion) ->
 impl Project<'_> {
     pub(crate) fn network(&self, key: &str) -> String {
         self.networks.get(key).cloned().unwrap_or_else(|| format!("{}_{key}", self.name))
+    }
+
+    pub(crate) fn owns_network(&self, name: &str) -> bool {
+        name.strip_prefix(&self.name).is_some_and(|rest| rest.starts_with('_'))
+    }
+
+    /// Whether a spread project's job may run on any node.
+    pub(crate) fn is_movable(&self, job: &str) -> bool {
+        !self.services.values().any(|outline| outline.job == job && outline.needs_project_node(self))
     }
 
     /// The reference for a job. Job files keep the tag, which is the user's to change.
@@ -345,13 +358,17 @@ fn contents(declared: Fields, environment: &Environment, out: &mut Conversion) -
     Ok(contents)
 }
 
-fn job_text(id: &str, is_batch: bool, groups: Vec<Block>, out: &Conversion) -> Result<String, Error> {
+fn job_text(id: &str, is_batch: bool, is_movable: bool, groups: Vec<Block>, out: &Conversion) -> Result<String, Error> {
     let mut job = Block::labelled("job", id).comment("Converted from Docker Compose by floe job convert.");
     let mut text = String::new();
     if is_batch {
         job.set("type", string("batch"));
     }
-    if out.node.is_some() || (out.needs_node && !out.options.checks_node) {
+    if is_movable {
+        let attribute = format!("\"${{attr.{PEER_NAMES_ATTRIBUTE}}}\"");
+        job.push(Block::new("constraint").with("attribute", attribute).with("operator", string("is_set")));
+        job.push(Block::map("meta", vec![(SPREAD_KEY.to_owned(), string("true"))]));
+    } else if out.node.is_some() || (out.needs_node && !out.options.checks_node) {
         let description = string("The node that runs the project; floe node status lists the names");
         let mut variable = Block::labelled("variable", "node").with("type", "string").with("description", description);
         out.node.iter().for_each(|node| variable.set("default", string(node)));

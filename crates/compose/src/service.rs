@@ -6,6 +6,7 @@ mod files;
 mod lifecycle;
 mod mounts;
 mod network;
+mod peers;
 mod resources;
 
 pub use container::MAX_KILL_TIMEOUT;

@@ -3,12 +3,10 @@
 use crate::what_if;
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobType, Nanos, TaskGroup, Timestamp, behaviour::Behaviour, data_volume::DataVolume,
-    health::Condition,
+    health::Condition, survival::SPREAD_KEY,
 };
 use floe_state::{Command, State};
 
-/// The key in the `meta` of a job or group that turns this on or off.
-pub const SPREAD_KEY: &str = "floe.spread";
 /// A deploy or a drain may still be about to move a younger instance.
 const SETTLE_TIME: Nanos = Nanos::from_secs(15);
 /// An instance that failed on another node may fail there again.

@@ -11,10 +11,10 @@ use floe_model::{
     health::Asker,
     service::ingress::claimed_hostnames,
     stage::written_volumes,
-    survival::{Effect, MachineLoss, Outage, SiteLoss, VolumeLoss},
+    survival::{Effect, MachineLoss, Outage, SPREAD_KEY, SiteLoss, VolumeLoss},
 };
 use floe_state::{Command, State, command::NodeStatusUpdate};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What the state does not say about the cluster.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +25,8 @@ pub struct Setup {
     pub floating_ip_holders: Vec<String>,
     /// When a node counts as down.
     pub heartbeat: Timing,
+    /// The dependencies that the state lacks. The check of a flake takes them out, because its jobs never become healthy.
+    pub dependencies: BTreeMap<JobKey, Vec<JobId>>,
 }
 
 const ADD_SERVERS: &str = "run three servers";
@@ -65,22 +67,25 @@ fn is_running_service(job: &Job) -> bool {
     !job.stop && matches!(job.job_type, JobType::Service | JobType::System)
 }
 
+/// Whether the job looks like a database, which the sites of its app need even if they do not say so.
+pub fn serves_data(job: &Job) -> bool {
+    let has_service = |group: &TaskGroup| !group.services.is_empty() || group.tasks.iter().any(|task| !task.services.is_empty());
+    job.task_groups.iter().any(has_service) && claimed_hostnames(job).next().is_none() && !written_volumes([job]).is_empty()
+}
+
 /// The services that a site needs: those that it depends on, also through a migration, and those of its app that serve data.
-fn needed_jobs<'s>(state: &'s State, site: &'s Job) -> Vec<&'s Job> {
-    let serves_data = |job: &Job| {
-        let has_service = |group: &TaskGroup| !group.services.is_empty() || group.tasks.iter().any(|task| !task.services.is_empty());
-        job.task_groups.iter().any(has_service) && claimed_hostnames(job).next().is_none() && !written_volumes([job]).is_empty()
-    };
-    let mut pending = vec![site];
-    pending.extend(
-        site.app().into_iter().flat_map(|app| state.jobs_of_app(&site.namespace, app)).map(|job| &**job).filter(|job| serves_data(job)),
-    );
+fn needed_jobs<'s>(state: &'s State, setup: &Setup, site: &'s Job) -> Vec<&'s Job> {
+    let of_app = site.app().into_iter().flat_map(|app| state.jobs_of_app(&site.namespace, app));
+    let mut pending: Vec<_> =
+        [site.id.clone()].into_iter().chain(of_app.filter(|job| serves_data(job)).map(|job| job.id.clone())).collect();
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-    while let Some(job) = pending.pop() {
-        if seen.insert(&job.id) {
-            let keys = job.job_dependencies().map(|dependency| JobKey::new(site.namespace.clone(), JobId::new(&dependency.job)));
-            pending.extend(keys.filter_map(|key| state.job(&key)).map(|job| &**job));
-            found.extend(is_running_service(job).then_some(job));
+    while let Some(id) = pending.pop() {
+        if seen.insert(id.clone()) {
+            let key = JobKey::new(site.namespace.clone(), id);
+            let job = state.job(&key).map(|job| &**job);
+            pending.extend(job.into_iter().flat_map(Job::job_dependencies).map(|dependency| JobId::new(&dependency.job)));
+            pending.extend(setup.dependencies.get(&key).into_iter().flatten().cloned());
+            found.extend(job.filter(|job| is_running_service(job)));
         }
     }
     found
@@ -121,7 +126,8 @@ impl Case<'_> {
         // The other groups of the site's job may be workers, unless they have data.
         let is_needed =
             |job: &Job, group: &TaskGroup| job.id != site.id || spread::is_site(group) || !DataVolume::all(job, group, "[0]").is_empty();
-        let groups = needed_jobs(self.before, site).into_iter().flat_map(|job| job.task_groups.iter().map(move |group| (job, group)));
+        let groups =
+            needed_jobs(self.before, self.setup, site).into_iter().flat_map(|job| job.task_groups.iter().map(move |group| (job, group)));
         let effects = groups.filter(|(job, group)| is_needed(job, group)).filter_map(|(job, group)| self.group(job, group));
         let mut loss = SiteLoss::default();
         loss.effect = effects.max_by_key(|effect| effect.outage == Outage::Indefinite)?;
@@ -174,7 +180,7 @@ impl Case<'_> {
             Some(_) if spread::is_automatic(self.before, job, group) => "nothing: the leader moves one instance".to_owned(),
             Some(alloc) => format!(
                 "set meta.\"{}\" = \"true\" in the job, or move one now: floe alloc stop -namespace {} {}",
-                spread::SPREAD_KEY,
+                SPREAD_KEY,
                 job.namespace,
                 alloc.id.short()
             ),

@@ -2,6 +2,9 @@
 
 use crate::{JobId, Namespace, NodeId, Timestamp};
 
+/// The key in the `meta` of a job or group that says whether the leader moves instances apart that share a node.
+pub const SPREAD_KEY: &str = "floe.spread";
+
 string_enum! {
     /// How long visitors get no response, from best to worst.
     #[non_exhaustive]

@@ -12,6 +12,7 @@
 //! <data>/client/images                      container images
 //! <data>/client/logs/<forwarder>.json       the forwarder's position in the logs
 //! <data>/client/nix/<allocation>.<task>     the Nix GC roots of the task's packages
+//! <data>/client/requests                    the request log, copied from Caddy's spool
 //! <data>/client/revoked.<node>              exists if the servers have refused that node ID as revoked
 //! <data>/client/shims/<allocation>.<task>   the records of the task's shim; with the suffix .fetch, of its artifact fetcher
 //! ```
@@ -61,6 +62,11 @@ impl NodePaths {
     /// The directory of the service catalog's journal and the standby DNS process's files.
     pub fn catalog(&self) -> PathBuf {
         self.shims.with_file_name("catalog")
+    }
+
+    /// The directory to which the request log is copied from Caddy's spool.
+    pub fn requests(&self) -> PathBuf {
+        self.shims.with_file_name("requests")
     }
 
     /// The empty file that says that this node ID is revoked.

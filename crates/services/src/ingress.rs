@@ -7,6 +7,7 @@ mod certificates;
 mod loader;
 mod log_files;
 mod proxy;
+mod spool;
 mod traffic;
 
 pub(crate) use proxy::is_running;
@@ -26,7 +27,7 @@ use floe_model::{
 };
 use floe_node::{
     clock,
-    link::{Link, RESPONSE_TIMEOUT},
+    link::{Link, Membership, RESPONSE_TIMEOUT},
 };
 use loader::Loader;
 use proxy::Proxy;
@@ -111,6 +112,10 @@ impl Ingress {
 
     /// Syncs certificates and configures Caddy. Returns whether everything has converged.
     async fn reconcile(&mut self, has_catalog: bool) -> bool {
+        if *self.link.membership().borrow() == Membership::Revoked {
+            self.close().await;
+            return true;
+        }
         let hosts = self.routes.hosts();
         self.certificates.set_local(self.proxy.stored_certificates(hosts.clone()).await);
         let synced = self.sync(&hosts).await;
@@ -131,6 +136,15 @@ impl Ingress {
         let is_converged = is_converged && has_issuer && outcome.is_ok() && !self.loader.is_waiting();
         self.set_status_attribute(INGRESS_PROBLEM, outcome.err());
         is_converged
+    }
+
+    /// A revoked node's catalog is frozen, so its Caddy would send visitors to instances that have been replaced, and to their old data.
+    async fn close(&self) {
+        let problem = match self.proxy.load(caddy::closed(self.proxy.storage())).await.flatten() {
+            Ok(()) => "the node is revoked, so its ports are closed".to_owned(),
+            Err(error) => format!("the node is revoked, but its ports could not be closed: {error}"),
+        };
+        self.set_status_attribute(INGRESS_PROBLEM, Some(problem));
     }
 
     /// Reports missing and expiring certificates in the node's attributes. Returns true if none is missing or about to expire.
@@ -193,6 +207,7 @@ impl Ingress {
             routes: self.routes.routes(),
             issuer,
             logging,
+            has_spool: self.settings.spool_directory.is_some(),
         };
         let plan = self.certificates.plan(hosts, is_issuer, |host| caddy::can_order(host, features), clock::now());
         self.loader.load(&self.proxy, inputs, plan).await.map(|()| features)

@@ -8,7 +8,7 @@ use crate::{
     settings::Settings,
 };
 use floe_catalog::Catalog;
-use floe_model::{AllocId, Allocation, Node, host_network::LISTEN_ERRORS, service::requirements};
+use floe_model::{AllocId, Allocation, Node, container::compose::PEER_NAMES_ATTRIBUTE, host_network::LISTEN_ERRORS, service::requirements};
 use floe_network::Network;
 use floe_node::{link::Link, paths::NodePaths};
 use floe_os::Work;
@@ -60,11 +60,12 @@ impl Services {
         let (dns, dns_server) = dns::prepare(&settings, paths, network, subnet, live).await;
         let (catalog, dns_address) = (watch::Sender::new(catalog), dns.address);
         node.attributes.extend(dns_address.map(|address| (dns::ADDRESS_ATTRIBUTE.to_owned(), address.to_string())));
+        node.attributes.extend(dns_address.and(subnet).map(|_| (PEER_NAMES_ATTRIBUTE.to_owned(), "1".to_owned())));
         if !dns_server.errors.is_empty() {
             node.attributes.insert(LISTEN_ERRORS.to_owned(), dns_server.errors.join("\n"));
         }
         let connect = Arc::new(Connect::new(&settings, link.clone(), catalog.subscribe()));
-        let traffic = settings.ingress.as_ref().map(|ingress| Arc::new(Traffic::new(ingress.directory.clone())));
+        let traffic = settings.ingress.as_ref().map(|ingress| Arc::new(Traffic::new(ingress, paths)));
         let services = Services { dns: Arc::new(dns), connect, catalog: catalog.subscribe(), traffic: traffic.clone() };
         let (link, network, journal_dir) = (link.clone(), network.cloned(), paths.catalog());
         (services, Background { problem, settings, link, network, catalog, journal_dir, dns_server, dns_address, traffic })
@@ -95,6 +96,9 @@ impl Background {
                 Work::Reported("request counts")
                     .supervise(stop.clone().run_until_cancelled_owned(traffic.clone().count(catalog.subscribe()))),
             );
+            if settings.spool_directory.is_some() {
+                tasks.spawn(Work::Reported("request log").supervise(stop.clone().run_until_cancelled_owned(traffic.clone().keep())));
+            }
             if settings.probes_instances {
                 tasks.spawn(Work::Reported("instance probes").supervise(stop.clone().run_until_cancelled_owned(traffic.clone().probe())));
             }

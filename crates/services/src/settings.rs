@@ -51,6 +51,8 @@ pub struct DnsSettings {
 pub struct IngressSettings {
     /// Caddy's working directory, with its admin socket and its storage.
     pub directory: PathBuf,
+    /// Where the agent finds the directory in memory that Caddy logs to.
+    pub spool_directory: Option<PathBuf>,
     /// Whether Caddy's ports are reserved, so that jobs cannot use them. False if Caddy itself runs as a job.
     pub reserves_ports: bool,
     /// Whether paths and clients are logged. `None` takes the cluster's default.

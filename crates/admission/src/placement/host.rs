@@ -1,7 +1,7 @@
 //! The node that a declared host will register, as far as its configuration tells. What only the machine knows is assumed to be there.
 
 use floe_model::{
-    Node, NodeStatus, StringMap,
+    Node, NodeId, NodeStatus, StringMap,
     child_job::CHILD_JOBS_ATTRIBUTE,
     container::{compose::COMPOSE_ATTRIBUTE, moved_ports, requirements},
     container_network::{BRIDGE_IPV6, TASK_BRIDGE},
@@ -54,6 +54,11 @@ pub(super) fn is_known(target: &str) -> bool {
     }
 }
 
+/// The ID of the host with this number.
+pub(super) fn node_id(number: u32) -> NodeId {
+    format!("00000000-0000-4000-8000-{number:012}").as_str().into()
+}
+
 impl Host {
     /// A setting of the `client` block, by its path.
     fn setting(&self, path: &str) -> Option<&Value> {
@@ -81,13 +86,27 @@ impl Host {
         self.has_nomad_settings() || self.setting(path) == Some(&Value::Bool(true))
     }
 
+    pub(super) fn is_server(&self) -> bool {
+        self.configuration.pointer("/server/enabled") == Some(&Value::Bool(true))
+    }
+
+    /// Whether its ingress expects a load balancer, whose health check takes a dead node out.
+    pub(super) fn is_behind_balancer(&self) -> bool {
+        ["ingress/proxy_protocol", "ingress/trusted_proxies"].iter().any(|key| self.list(key).is_some_and(|all| !all.is_empty()))
+    }
+
+    /// The nodes among which it would move the floating IP, as the leader.
+    pub(super) fn floating_ip_holders(&self) -> impl Iterator<Item = &String> {
+        self.configuration.pointer("/floating_ip/servers").and_then(Value::as_object).into_iter().flat_map(|servers| servers.keys())
+    }
+
     /// The node, with the ID and address of this number; `None` if the host runs no tasks.
     pub(super) fn node(&self, number: u32) -> Option<Node> {
         self.setting("enabled")?.as_bool().filter(|is_client| *is_client)?;
         let top = |key: &str| self.configuration.get(key).and_then(Value::as_str);
         let meta = self.blocks("meta").map(|(key, value)| (key.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
         let mut node = Node {
-            id: format!("00000000-0000-4000-8000-{number:012}").as_str().into(),
+            id: node_id(number),
             name: top("name").unwrap_or(&self.name).to_owned(),
             datacenter: top("datacenter").unwrap_or("dc1").to_owned(),
             node_class: self.text("node_class"),

@@ -4,10 +4,12 @@
 
 mod host;
 mod names;
+mod survival;
 #[cfg(test)]
 mod tests;
 
 pub use host::Host;
+pub use names::unknown;
 
 use crate::{
     dependencies,
@@ -58,6 +60,10 @@ pub struct Declaration {
     pub assumed_jobs: BTreeSet<JobKey>,
     /// The variables whose other keys are set by hand.
     pub assumed_variables: BTreeSet<VariableKey>,
+    /// The app of each job that has one.
+    pub apps: BTreeMap<JobKey, String>,
+    /// The sites that must survive the loss of any one host.
+    pub surviving: BTreeSet<JobKey>,
 }
 
 /// Why a job cannot run as declared. A reason may have several lines.
@@ -88,6 +94,9 @@ pub fn check(declared: &Declaration, now: Timestamp) -> Result<Findings, String>
         findings.entry(job.key()).or_default().extend(reasons);
     }
     findings.retain(|_, reasons| !reasons.is_empty());
+    if findings.is_empty() && !declared.surviving.is_empty() {
+        return survival::check(declared, shared);
+    }
     Ok(findings)
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 const MAX_LISTED: usize = 10;
 
 /// Says that nothing has the name, and what was probably meant; `None` if it is valid.
-pub(super) fn unknown<'a>(what: &str, wanted: &str, valid: impl Iterator<Item = &'a str>) -> Option<String> {
+pub fn unknown<'a>(what: &str, wanted: &str, valid: impl Iterator<Item = &'a str>) -> Option<String> {
     let valid = Vec::from_iter(valid.filter(|name| !name.is_empty()).collect::<BTreeSet<_>>());
     let advice = match nearest(wanted, &valid) {
         _ if valid.contains(&wanted) => return None,

@@ -169,3 +169,56 @@ fn declarations_and_assumptions_end_their_findings() {
     elsewhere.volumes.push((dynamic, "web-1".to_owned()));
     assert!(findings(&elsewhere).contains("namespace"), "{}", findings(&elsewhere));
 }
+
+#[test]
+fn a_named_site_must_survive_the_loss_of_any_host() {
+    let mut declared = cluster(vec![site()]);
+    declared.jobs[0].task_groups[0].count = Some(2);
+    declared.surviving.insert(key_of(&site()));
+    let floating_ip = json!({ "servers": { "db-1": 1, "web-1": 2 } });
+    for host in &mut declared.hosts {
+        (host.configuration["server"], host.configuration["floating_ip"]) = (json!({ "enabled": true }), floating_ip.clone());
+        host.configuration["client"]["ingress"] = json!({});
+    }
+    let without_floating_ip = |all: &mut Declaration, ingress: Value| {
+        for host in &mut all.hosts {
+            (host.configuration["floating_ip"], host.configuration["client"]["ingress"]) = (Value::Null, ingress.clone());
+        }
+    };
+    let add_database = |all: &mut Declaration| {
+        let mut fields = volume("pgdata");
+        fields["Services"] = json!([{ "Name": "db", "Provider": "nomad" }]);
+        all.jobs.push(job("db", [Value::Null, fields, Value::Null]));
+    };
+    type Change<'a> = &'a dyn Fn(&mut Declaration);
+    let table: [(Change<'_>, &str); 9] = [
+        (&|_| {}, ""),
+        (&|all| all.jobs[0].task_groups[0].count = Some(1), "has its only instance there"),
+        (&|all| all.hosts[1].configuration["server"] = Value::Null, "no leader is left to move that"),
+        (&|all| without_floating_ip(all, json!({})), "DNS records with its address"),
+        (&|all| without_floating_ip(all, json!({ "proxy_protocol": ["10.0.0.2"] })), ""),
+        (&|all| all.hosts[..2].iter_mut().for_each(|host| host.configuration["client"]["ingress"] = Value::Null), "the only ingress node"),
+        (&add_database, ""),
+        (
+            &|all| {
+                add_database(all);
+                all.apps = all.jobs.iter().map(|job| (key_of(job), "shop".to_owned())).collect();
+            },
+            "if db-1 dies, because job \"db\" has its host volume \"pgdata\" there",
+        ),
+        (
+            &|all| {
+                add_database(all);
+                all.jobs[0].task_groups[0].depends_on =
+                    of_group(json!({ "DependsOn": [{ "Job": "db" }] })).task_groups[0].depends_on.clone();
+            },
+            "if db-1 dies",
+        ),
+    ];
+    for (change, expected) in table {
+        let mut changed = declared.clone();
+        change(&mut changed);
+        let found = findings(&changed);
+        assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{expected}: {found}");
+    }
+}

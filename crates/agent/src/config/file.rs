@@ -276,6 +276,7 @@ wire! {
     /// HTTPS ingress through a Caddy proxy on this node.
     pub(crate) struct IngressBlock {
         "directory" directory: String,
+        "spool_directory" spool_directory: String,
         "http_port" http_port: Option<u16>,
         "https_port" https_port: Option<u16>,
         "email" email: String,

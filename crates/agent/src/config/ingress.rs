@@ -4,7 +4,7 @@ use super::file::{ClientBlock, IngressBlock};
 use anyhow::{bail, ensure};
 use floe_client::{IngressSettings, ProxySettings};
 use floe_model::{Nanos, service::routes::is_address_range};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
@@ -15,6 +15,7 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     }
     let IngressBlock {
         directory,
+        spool_directory,
         http_port,
         https_port,
         email,
@@ -32,6 +33,8 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     } = client.ingress.clone();
     ensure!(count_requests != Some(false) || request_log != Some(true), "client.ingress.request_log needs count_requests");
     ensure!(Path::new(&directory).is_absolute(), "client.ingress.directory must be the absolute path of Caddy's working directory");
+    let spool_directory = Some(PathBuf::from(spool_directory)).filter(|path| !path.as_os_str().is_empty());
+    ensure!(spool_directory.as_ref().is_none_or(|path| path.is_absolute()), "client.ingress.spool_directory must be an absolute path");
     ensure!(client.dns.enabled != Some(false), "client.ingress finds instances by DNS; remove client.dns.enabled = false");
     let (http_port, https_port) = (http_port.unwrap_or(80), https_port.unwrap_or(443));
     ensure!(
@@ -69,6 +72,7 @@ pub(super) fn configured(client: &ClientBlock) -> anyhow::Result<Option<IngressS
     };
     Ok(Some(IngressSettings {
         directory: directory.into(),
+        spool_directory,
         reserves_ports: reserve_ports.unwrap_or(!runs_as_job),
         logs_requests: request_log,
         counts_requests: count_requests != Some(false),

@@ -1,7 +1,8 @@
 //! What Caddy logs about each request, and how a line is read.
 //!
 //! Caddy's own request and header fields are removed, and single fields are added, so no cookie, credential or query reaches the disk.
-//! Caddy writes and rotates a file: unlike a socket, that never waits for the agent.
+//! Caddy writes and rotates a file: unlike a socket, that never waits for the agent. A response waits for its line, so the file is best in
+//! memory, in the spool.
 
 use crate::ingress::Route;
 use floe_model::{
@@ -23,6 +24,12 @@ pub const ROTATED_PREFIX: &str = "requests-";
 pub const FILE_MIB: u64 = 4;
 /// How many rotated files are kept.
 pub const ROTATED_FILES: usize = 24;
+/// How long a rotated file is kept.
+pub const KEPT_DAYS: u64 = 14;
+/// The spool, relative to Caddy's directory. A Caddy that resumes its configuration after a rollback of its unit can write there too.
+const SPOOL: &str = "spool";
+/// How many rotated files wait in the spool while the agent is stopped.
+const SPOOLED_FILES: usize = 3;
 pub(super) const LOGGER: &str = "http.log.access";
 pub(super) const PROBE_LOGGER: &str = "http.log.access.probe";
 /// A client's text is cut to this length.
@@ -40,13 +47,18 @@ pub enum Logging {
     Requests,
 }
 
-pub(super) fn log() -> Value {
+fn path(file: &str, has_spool: bool) -> String {
+    if has_spool { format!("{SPOOL}/{file}") } else { file.to_owned() }
+}
+
+pub(super) fn log(has_spool: bool) -> Value {
+    let (file, kept) = (path(FILE, has_spool), if has_spool { SPOOLED_FILES } else { ROTATED_FILES });
     let delete = json!({ "filter": "delete" });
     json!({
         "include": [LOGGER],
         "exclude": [PROBE_LOGGER],
         "writer": {
-            "output": "file", "filename": FILE, "roll_size_mb": FILE_MIB, "roll_keep": ROTATED_FILES, "roll_keep_days": 14, "roll_gzip": false,
+            "output": "file", "filename": file, "roll_size_mb": FILE_MIB, "roll_keep": kept, "roll_keep_days": KEPT_DAYS, "roll_gzip": false,
         },
         "encoder": {
             "format": "filter",
@@ -61,8 +73,9 @@ pub(super) fn log() -> Value {
 }
 
 /// The log of the floating IP's probes. It is beside the visitors', so that a disk which holds up their responses holds up the probe too.
-pub(super) fn probe_log() -> Value {
-    let writer = json!({ "output": "file", "filename": PROBE_FILE, "roll_size_mb": 1, "roll_keep": 1, "roll_gzip": false });
+pub(super) fn probe_log(has_spool: bool) -> Value {
+    let writer =
+        json!({ "output": "file", "filename": path(PROBE_FILE, has_spool), "roll_size_mb": 1, "roll_keep": 1, "roll_gzip": false });
     json!({ "include": [PROBE_LOGGER], "writer": writer, "encoder": { "format": "filter", "wrap": { "format": "json" }, "fields": { "request": { "filter": "delete" } } } })
 }
 

@@ -75,6 +75,7 @@ mod tests {
         for (host, has_dns_provider, expected) in [("a.test", true, "http dns"), ("a.test", false, "http"), ("*.a.test", true, "dns")] {
             let (features, resolver) = (Features { is_supported: true, has_dns_provider }, ([127, 0, 0, 1], 53).into());
             let inputs = Inputs {
+                has_spool: false,
                 settings: &settings,
                 features,
                 resolver,

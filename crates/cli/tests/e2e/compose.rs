@@ -2,6 +2,7 @@
 
 mod deploy;
 mod forms;
+mod spread;
 
 use crate::{
     agent::Agent,

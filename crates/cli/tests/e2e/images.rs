@@ -69,6 +69,13 @@ pub(crate) fn image(world: &World, name: &str) -> Image {
     image
 }
 
+/// The reference of a new [`image`] in the world's directory, for nodes that reach no registry.
+pub(crate) fn local_image(world: &World) -> String {
+    let dir = world.dir().join("layout");
+    image(world, "app").write_layout(&dir, "v1");
+    format!("oci:{}:v1", dir.display())
+}
+
 /// A service that runs an image under floe's init, so that a program without a signal handler stops at once.
 pub(crate) fn job(id: &str, image: &str) -> Job {
     service(id, "").driver("docker").task(|t| t["Config"] = json!({ "image": image, "init": true }))

@@ -1,6 +1,6 @@
 //! Node autoscaling, against a mock of Hetzner Cloud and with a script as the target.
 
-mod cloud;
+pub(crate) mod cloud;
 mod floating_ip;
 mod user_data;
 

@@ -3,7 +3,7 @@
 mod causes;
 mod host_health;
 mod leaks;
-mod receivers;
+pub(crate) mod receivers;
 mod refusals;
 mod slow;
 

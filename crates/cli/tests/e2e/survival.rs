@@ -1,5 +1,7 @@
 //! A machine whose disk hangs, a site whose instances share a node, and what floe says about the loss of a machine.
 
+mod machines;
+
 use crate::{command::run, world::World};
 use std::{fs, path::PathBuf, process::Command};
 
@@ -38,6 +40,9 @@ impl Drop for Disk {
 }
 
 mod slow {
+    mod outages;
+    mod replacement;
+
     use super::Disk;
     use crate::{
         agent::Agent,

@@ -9,7 +9,7 @@ use crate::{
     routes::Route,
 };
 use floe_model::container::compose::LOOPBACK_NETWORK;
-use std::{net::IpAddr, ops::RangeInclusive};
+use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
 /// The most ports that one service may publish.
 const MAX_PORTS: usize = 256;
@@ -23,9 +23,9 @@ struct Mapping {
 }
 
 pub(super) struct Port {
-    label: String,
+    pub(super) label: String,
     pub(super) published: Option<u16>,
-    target: u16,
+    pub(super) target: u16,
     protocol: &'static str,
     host_network: Option<String>,
 }
@@ -48,21 +48,32 @@ impl Service<'_> {
                 self.out.skip(&node.path, format!("it has no effect with network_mode {}", self.group.mode));
             }
         }
-        for node in self.fields.list("expose").iter().filter(|node| !node.str().is_ok_and(|port| port.ends_with("/udp"))) {
-            targets.push(*range(node.str()?.split('/').next().unwrap_or_default(), &node.path)?.start());
+        let mut exposed = BTreeSet::new();
+        for node in self.fields.list("expose") {
+            let text = node.str()?;
+            let ports = || range(text.split('/').next().unwrap_or_default(), &node.path);
+            if !text.ends_with("/udp") {
+                targets.push(*ports()?.start());
+            }
+            if self.out.is_spread {
+                exposed.extend(ports()?);
+            }
         }
         targets.extend(self.image_details().into_iter().flat_map(|image| &image.ports));
         self.hosts()?;
         let on_bridge = |block: Block| if is_bridged { block.with("address_mode", string("alloc")) } else { block };
+        exposed.extend(targets.iter().copied().chain(self.outline.routes.iter().filter_map(|route| route.port)));
+        exposed.extend(self.group.ports.iter().skip(first_port).map(|port| port.target));
         if self.group.mode != "none" && !self.is_guest() {
-            self.names(on_bridge(Block::new("service")))?;
+            let is_found_by_catalog = self.out.is_spread && !exposed.is_empty() && self.project.is_movable(&self.outline.job);
+            self.names(on_bridge(Block::new("service")), is_found_by_catalog)?;
         }
         let mut entries = Vec::new();
         for route in &self.outline.routes {
             let (lowest, highest) = (targets.iter().min().copied(), targets.iter().max().copied());
             // Gitea exposes 22 beside its site's 3000.
             if let Some(port) = lowest.filter(|_| route.port.is_none() && lowest != highest) {
-                let exposed = Vec::from_iter(std::collections::BTreeSet::from_iter(&targets).into_iter().map(u16::to_string)).join(", ");
+                let exposed = Vec::from_iter(BTreeSet::from_iter(&targets).into_iter().map(u16::to_string)).join(", ");
                 self.out.note(&route.place, format!("the route goes to port {port}, the lowest of {exposed}; x-floe.port chooses another"));
             }
             entries.extend(self.route(route, lowest));
@@ -84,6 +95,9 @@ impl Service<'_> {
             entry.set("name", string(&label(&format!("{}-{}{suffix}", label(&self.project.name), self.name))));
             check.take().into_iter().for_each(|check| entry.push(check));
             self.group.block.push(entry.with("task", string(&self.outline.task)));
+        }
+        if self.out.is_spread && is_bridged && !self.outline.is_one_shot {
+            self.offer_to_peers(&exposed);
         }
         Ok(())
     }
@@ -109,19 +123,20 @@ impl Service<'_> {
         Some(entry)
     }
 
-    /// `entry` lists the service under the project's name.
-    fn names(&mut self, entry: Block) -> Result<(), Error> {
+    /// `entry` lists the service under the project's name. A service that moves leaves no names on a node, where they would outlast it.
+    fn names(&mut self, entry: Block, is_found_by_catalog: bool) -> Result<(), Error> {
         if let Some(servers) = self.fields.take("dns") {
             self.out.skip(&servers.path, "the node's DNS server resolves the services' names; set client.dns.upstreams for other names");
         }
         let (mut searches, mut options) = (self.fields.strings("dns_search")?, self.fields.strings("dns_opt")?);
         if self.group.mode == "bridge" {
             let names = self.outline.names.iter().flat_map(|(network, names)| names.iter().map(move |name| format!("{network}/{name}")));
-            self.compose.set("names", list(names.map(|name| config_string(&name))));
+            let networks = self.outline.names.keys().map(|network| format!("{network}/"));
+            let names: Vec<_> = if is_found_by_catalog { networks.collect() } else { names.collect() };
+            self.compose.set("names", list(names.iter().map(|name| config_string(name))));
         }
         if !self.project.input.options.job_per_service {
-            let (domain, tags) =
-                (label(&self.project.name), self.outline.names.values().flatten().collect::<std::collections::BTreeSet<_>>());
+            let (domain, tags) = (label(&self.project.name), self.outline.names.values().flatten().collect::<BTreeSet<_>>());
             searches.insert(0, format!("{domain}.service.consul"));
             self.group.block.push(
                 entry
@@ -221,6 +236,11 @@ impl Service<'_> {
 }
 
 impl Port {
+    /// A dynamic port in the node's default host network.
+    pub(super) fn for_peers(label: String, target: u16) -> Self {
+        Self { label, published: None, target, protocol: "both", host_network: None }
+    }
+
     fn add_to(mut self, ports: &mut Vec<Port>, path: &str) -> Result<(), Error> {
         let is_same = |other: &&mut Port| other.published == self.published && other.host_network == self.host_network;
         match ports.iter_mut().filter(is_same).find(|other| other.target == self.target || self.published.is_some()) {

@@ -8,6 +8,10 @@ use serde::Deserialize;
 pub const COMPOSE_ATTRIBUTE: &str = "driver.docker.compose";
 /// The attribute with a node's `client.max_kill_timeout`.
 pub const MAX_KILL_TIMEOUT_ATTRIBUTE: &str = "floe.max_kill_timeout";
+/// The attribute of nodes whose DNS server resolves the names in a [`PeerName`].
+pub const PEER_NAMES_ATTRIBUTE: &str = "floe.compose_peer_names";
+/// Starts the name of the catalog entry through which other nodes reach a service of a spread project.
+pub const PEER_SERVICE_PREFIX: &str = "compose-";
 /// The first cluster version that accepts these settings.
 pub const COMPOSE_SINCE: u32 = Behaviour::ComposeSettings.since();
 /// The host network of 127.0.0.1, unless the node defines one of this name.
@@ -43,6 +47,36 @@ impl Compose {
         let [block] = blocks(value).collect::<Vec<_>>()[..] else { return Err("write one block".to_owned()) };
         let parsed = Self::deserialize(block).map_err(|error| error.to_string())?;
         if parsed.names.iter().all(|name| name.contains('/')) { Ok(parsed) } else { Err("write each name as NETWORK/NAME".to_owned()) }
+    }
+}
+
+/// A name of a service in a project that is spread over nodes. It is a tag of the service's catalog entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerName<'a> {
+    /// The project.
+    pub project: &'a str,
+    /// The network in which the name resolves.
+    pub network: &'a str,
+    /// The name.
+    pub name: &'a str,
+}
+
+impl<'a> PeerName<'a> {
+    /// The tag for a name.
+    pub fn tag(project: &str, network: &str, name: &str) -> String {
+        format!("compose/{project}/{network}/{name}")
+    }
+
+    /// `None` for any other tag.
+    pub fn parse(tag: &'a str) -> Option<Self> {
+        let (project, rest) = tag.strip_prefix("compose/")?.split_once('/')?;
+        rest.split_once('/').map(|(network, name)| Self { project, network, name })
+    }
+
+    /// Whether a DNS query asks for it. As under Docker, the network may follow the name.
+    pub fn is_named(&self, query: &str) -> bool {
+        query.eq_ignore_ascii_case(self.name) || query.eq_ignore_ascii_case(&format!("{}.{}", self.name, self.network))
     }
 }
 

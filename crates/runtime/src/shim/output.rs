@@ -18,6 +18,9 @@ use crate::spec::LogSpec;
 /// Maximum read from one stream before the others are served.
 const CHUNK_BYTES: usize = 64 * 1024;
 
+/// What a task can write while the disk of its logs hangs, before it has to wait. A pipe takes memory only for what it holds.
+const PIPE_BYTES: i32 = 1 << 20;
+
 /// The task's stdout and stderr streams. There are none if its logs are disabled.
 pub(super) struct Output {
     streams: Vec<Stream>,
@@ -53,6 +56,8 @@ fn open_stream(logs: &LogSpec, fifo_dir: Option<&Path>, name: &str) -> Result<(S
     let (read, write) = pipe().context(|| format!("create a pipe for {name}"))?;
     // Only the read end is non-blocking: the task must see an ordinary blocking pipe.
     fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).context(|| format!("set up the pipe for {name}"))?;
+    // If the machine's limits refuse it, the pipe works with the default size.
+    let _ = fcntl(read.as_fd(), FcntlArg::F_SETPIPE_SZ(PIPE_BYTES));
     Ok((Stream { pipe: File::from(read), log: Some(log), journal: None }, write))
 }
 

@@ -165,8 +165,11 @@ impl<'a> Placer<'a> {
         let scope = if namespace == DEFAULT_NAMESPACE { String::new() } else { format!("-namespace {namespace} ") };
         let is_lost = node.is_none_or(|node| node.status.is_unreachable());
         let has_backup = self.view.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
+        let targets = self.view.nodes().filter(|other| other.is_schedulable() && other.node_pool == self.job.node_pool);
+        let target = targets.map(|other| other.name.as_str()).min().unwrap_or("NODE");
+        let restore = format!("; to restore its backup, run `floe volume restore {scope}-to-node {target} {}`", data.volume.name);
         let keep = match is_lost {
-            true if has_backup => "; to restore its backup, run `floe volume restore -to-node NODE VOLUME`",
+            true if has_backup => restore.as_str(),
             false if node.is_some_and(|node| !node.is_schedulable()) => "; make the node eligible, or run `floe volume move`",
             true => "; bring that node back",
             false => "; make the job fit that node, or run `floe volume move`",

@@ -128,7 +128,7 @@ fn visitors_need_another_ingress_node_and_a_way_to_it() {
 
 #[test]
 fn one_of_a_sites_stacked_instances_moves() {
-    let with_key = |job: Job, value: &str| Job { meta: [(spread::SPREAD_KEY.to_owned(), value.to_owned())].into(), ..job };
+    let with_key = |job: Job, value: &str| Job { meta: [(floe_model::survival::SPREAD_KEY.to_owned(), value.to_owned())].into(), ..job };
     let pinned = Job { constraints: vec![constraint("${node.unique.id}", "=", "n1")], ..site(2, 100, &[]) };
     for (name, job, moves) in [
         ("a site", site(3, 100, &[]), true),

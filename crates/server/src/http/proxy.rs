@@ -88,7 +88,11 @@ pub(super) fn alloc_node(agent: &Agent, id: &AllocId) -> Result<Option<std::sync
     if agent.node.get().is_some_and(|n| n.node_id() == alloc.node_id) {
         return Ok(None);
     }
-    view.node(&alloc.node_id).cloned().map(Some).ok_or_else(|| Failure::not_found("node"))
+    let node = view.node(&alloc.node_id).cloned().ok_or_else(|| Failure::not_found("node"))?;
+    if view.is_agent_revoked(node.id.as_str()) {
+        return Err(Failure::text(StatusCode::GONE, format!("node {} is revoked, so its allocations cannot be reached", node.name)));
+    }
+    Ok(Some(node))
 }
 
 /// Sends a request with a streaming body to another node's agent. `timeout` covers only the start of the response.

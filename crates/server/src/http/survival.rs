@@ -17,7 +17,8 @@ pub(super) async fn losses(ctx: &Ctx) -> Result<Reply, Failure> {
     let voters = server.consensus().members().into_iter().filter(|member| member.is_voter);
     let mut machines: BTreeMap<NodeId, String> = voters.map(|member| (member.id.to_string().into(), member.address.name)).collect();
     let floating_ip_holders = server.observed().floating_ip.lock().holders.clone();
-    let setup = Setup { voters: machines.keys().cloned().collect(), floating_ip_holders, heartbeat: server.config().heartbeat };
+    let (voters, heartbeat) = (machines.keys().cloned().collect(), server.config().heartbeat);
+    let setup = Setup { voters, floating_ip_holders, heartbeat, ..Setup::default() };
     let now = server.now();
     let mut losses: Vec<_> = run_blocking(|| {
         let mut nodes: Vec<_> = state.nodes().filter(|node| !node.status.is_unreachable()).collect();

@@ -1,6 +1,7 @@
 //! The bridge addresses and names of Compose services. An instance gets its address back when it is replaced, because proxies such as nginx
 //! resolve a name only once.
 
+use floe_catalog::Catalog;
 use floe_model::{Allocation, Namespace, container::compose::Compose, disconnect::group_of};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -87,9 +88,21 @@ impl Leases {
         self.0.contains_key(&address)
     }
 
+    /// The addresses of a lower-case name in the networks of `source`, on any node. In a spread project, the service address wins even if
+    /// the service is on this node, so that a port which it does not declare fails at once, and not after the next move.
+    pub(super) fn resolve_in_cluster(&self, catalog: &Catalog, source: Ipv4Addr, name: &str, now: u64) -> Vec<Ipv4Addr> {
+        let Some(caller) = self.0.get(&source) else { return Vec::new() };
+        let peers = |is_own: bool| {
+            catalog.compose_peers(&caller.namespace, |peer| {
+                (peer.project == caller.project) == is_own && caller.networks.contains_key(peer.network) && peer.is_named(name)
+            })
+        };
+        [peers(true), self.resolve(source, name, now), peers(false)].into_iter().find(|found| !found.is_empty()).unwrap_or_default()
+    }
+
     /// The addresses of a lower-case name in the networks of `source`. A stopped service keeps its bare names, so that its callers can
     /// start before it after a reboot.
-    pub(super) fn resolve(&self, source: Ipv4Addr, name: &str, now: u64) -> Vec<Ipv4Addr> {
+    fn resolve(&self, source: Ipv4Addr, name: &str, now: u64) -> Vec<Ipv4Addr> {
         let Some(caller) = self.0.get(&source) else { return Vec::new() };
         let rank = |lease: &Lease| {
             let has_name = lease.networks.iter().any(|(network, names)| caller.networks.contains_key(network) && names.contains(name));

@@ -123,7 +123,8 @@ impl Server {
         let request = Request { packet, namespace, is_tcp, is_bridged, has_consul, seed, node: &self.node };
         let local = match source {
             IpAddr::V4(source) if context.leases.contains(source) => {
-                dns::handle_local(request, |name| context.leases.resolve(source, name, floe_os::unix_time().as_secs()))
+                let now = floe_os::unix_time().as_secs();
+                dns::handle_local(request, |name| context.leases.resolve_in_cluster(&self.catalog.borrow(), source, name, now))
             }
             _ => None,
         };

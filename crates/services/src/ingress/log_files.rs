@@ -14,11 +14,11 @@ use std::{
 const MAX_READ_BYTES: u64 = 2 * (FILE_MIB << 20);
 
 /// An open file. It stays the same through a rotation, and its inode is not reused.
-struct LogFile {
-    file: File,
-    inode: u64,
-    length: u64,
-    offset: u64,
+pub(super) struct LogFile {
+    pub(super) file: File,
+    pub(super) inode: u64,
+    pub(super) length: u64,
+    pub(super) offset: u64,
 }
 
 impl LogFile {
@@ -32,7 +32,7 @@ impl LogFile {
     }
 
     /// Reads the whole lines after the offset, and advances it.
-    fn read_lines(&mut self) -> io::Result<Vec<u8>> {
+    pub(super) fn read_lines(&mut self) -> io::Result<Vec<u8>> {
         // A file that has shrunk was truncated.
         self.offset = if self.offset > self.length { 0 } else { self.offset }.max(self.length.saturating_sub(MAX_READ_BYTES));
         let mut bytes = Vec::with_capacity(usize::try_from(self.length - self.offset).unwrap_or(0));
@@ -45,7 +45,7 @@ impl LogFile {
 }
 
 /// Opens the files, newest first.
-fn open_all(directory: &Path) -> io::Result<Vec<LogFile>> {
+pub(super) fn open_all(directory: &Path) -> io::Result<Vec<LogFile>> {
     // Opened first, so that a rotation in between lists it twice instead of never.
     let current = LogFile::open(directory, FILE)?;
     let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
@@ -82,10 +82,10 @@ impl Tail {
     }
 }
 
-/// Finds the newest matching requests. A cursor is an inode and an offset.
-pub(super) fn search(directory: &Path, query: &RequestLogQuery) -> io::Result<RequestLog> {
+/// Finds the newest matching requests in the files, which are newest first. A cursor is an inode and an offset.
+pub(super) fn search(files: Vec<LogFile>, query: &RequestLogQuery) -> io::Result<RequestLog> {
     let (mut log, mut end) = (RequestLog::default(), None);
-    for mut file in open_all(directory)? {
+    for mut file in files {
         let resumed = query.cursor.strip_prefix(&format!("{}-", file.inode)).and_then(|offset| offset.parse().ok());
         file.offset = resumed.unwrap_or(0);
         let (bytes, mut is_last) = (file.read_lines()?, resumed.is_some());
@@ -119,6 +119,10 @@ mod tests {
 
     fn line(number: u64) -> String {
         format!("{{\"ts\":{number},\"size\":{number},\"site\":\"default a.test web\"}}\n")
+    }
+
+    fn search(directory: &Path, query: &RequestLogQuery) -> io::Result<RequestLog> {
+        super::search(open_all(directory)?, query)
     }
 
     #[test]

@@ -1,13 +1,17 @@
 //! Counts the requests that Caddy serves, and connects to the instances that have served none.
 
-use super::log_files::{self, Tail};
+use super::{
+    log_files::{self, Tail},
+    spool::Spool,
+};
+use crate::settings::IngressSettings;
 use floe_api::{history::RequestLog, rpc::RequestLogQuery};
 use floe_catalog::{Catalog, caddy::request_log::Logging};
 use floe_model::{
     AllocId, Nanos, Timestamp,
     traffic::{RequestCounts, Site, TrafficReport, TrafficRow, UnreachableInstance},
 };
-use floe_node::clock;
+use floe_node::{clock, paths::NodePaths};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use std::{
@@ -18,7 +22,11 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{net::TcpStream, sync::watch, time::sleep};
+use tokio::{
+    net::TcpStream,
+    sync::{Notify, watch},
+    time::sleep,
+};
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// How long rows are kept for a new leader, and a withdrawn instance for its last requests.
@@ -53,13 +61,19 @@ struct Recorded {
 
 /// The requests of an ingress node.
 pub struct Traffic {
+    /// Where Caddy logs to.
     directory: PathBuf,
+    spool: Option<Spool>,
+    has_new_lines: Notify,
     recorded: Mutex<Recorded>,
 }
 
 impl Traffic {
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, recorded: Mutex::default() }
+    pub(crate) fn new(settings: &IngressSettings, paths: &NodePaths) -> Self {
+        let earlier = settings.directory.clone();
+        let spool = settings.spool_directory.clone().map(|directory| Spool { directory, copies: paths.requests(), earlier });
+        let directory = settings.spool_directory.as_ref().unwrap_or(&settings.directory).clone();
+        Self { directory, spool, has_new_lines: Notify::new(), recorded: Mutex::default() }
     }
 
     /// Notes what Caddy was last configured to log.
@@ -97,7 +111,8 @@ impl Traffic {
     /// # Errors
     /// If its files cannot be read.
     pub fn search(&self, query: &RequestLogQuery) -> Result<RequestLog, String> {
-        let mut log = log_files::search(&self.directory, query).map_err(|error| self.describe(&error))?;
+        let files = self.spool.as_ref().map_or_else(|| log_files::open_all(&self.directory), Spool::open_all);
+        let mut log = files.and_then(|files| log_files::search(files, query)).map_err(|error| self.describe(&error))?;
         log.warnings.extend(match self.recorded.lock().logging {
             Logging::Nothing => Some("Caddy logs no requests; see floe node status and client.ingress.count_requests".to_owned()),
             Logging::Outcomes => Some("paths and clients are not logged; set client.ingress.request_log = true".to_owned()),
@@ -132,6 +147,22 @@ impl Traffic {
         }
     }
 
+    /// Copies the spool to the disk whenever it has grown, until it is dropped. The counting must not wait for that.
+    pub(crate) async fn keep(self: Arc<Self>) {
+        let mut was_failing = false;
+        while let Some(spool) = self.spool.clone() {
+            let kept = floe_node::spawn_blocking(move || spool.keep()).await.map_err(std::io::Error::other).flatten();
+            // The spool is missing until Caddy has started.
+            let error = kept.err().filter(|error| error.kind() != ErrorKind::NotFound);
+            if let Some(error) = error.as_ref().filter(|_| !was_failing) {
+                tracing::warn!(%error, "failed to copy the request log to the disk");
+            }
+            was_failing = error.is_some();
+            sleep(floe_os::until_tick(READ_INTERVAL)).await;
+            self.has_new_lines.notified().await;
+        }
+    }
+
     fn set_backends(&self, mut passing: BTreeMap<SocketAddr, (AllocId, Site)>) {
         let (mut recorded, now) = (self.recorded.lock(), clock::now());
         recorded.backends.retain(|address, backend| {
@@ -149,6 +180,7 @@ impl Traffic {
     }
 
     fn add_lines(&self, bytes: &[u8]) {
+        self.has_new_lines.notify_one();
         let mut targets = BTreeMap::new();
         for line in log_files::lines(bytes) {
             let (.., requests) = targets.entry(line.target()).or_insert_with(|| (line.site(), line.upstream(), RequestCounts::default()));

@@ -6,7 +6,10 @@ use crate::{commands::reconcile::declared_jobs, output};
 use anyhow::{Context, anyhow, bail, ensure};
 use floe_admission::placement::{self, Declaration, Host};
 use floe_jobspec::{Format, ParseInput};
-use floe_model::{JobKey, StringMap, Timestamp, VariableKey, declared::Owner, ids::DEFAULT_NAMESPACE, tenancy::NamespaceSpec};
+use floe_model::{
+    Job, JobKey, StringMap, Timestamp, VariableKey, declared::Owner, ids::DEFAULT_NAMESPACE, service::ingress::claimed_hostnames,
+    tenancy::NamespaceSpec,
+};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::{
@@ -46,6 +49,9 @@ pub(super) struct Check {
     copies: u32,
     has_foreign_namespaces: bool,
     assume: Assumptions,
+    /// The inventory's `cluster.survive`.
+    #[serde(default)]
+    survive: Vec<String>,
 }
 
 /// The inventory's `cluster.assume`.
@@ -90,8 +96,9 @@ pub(super) fn check(machines: &Machines) -> anyhow::Result<()> {
     let Some(check) = machines.values().next().map(|machine| &machine.check) else { return Ok(()) };
     let mut declared = Declaration { has_foreign_namespaces: check.has_foreign_namespaces, ..Declaration::default() };
     add_objects(&mut declared, machines)?;
-    let lines = findings(declared, machines, &check.assume).unwrap_or_else(|error| vec![format!("{error:#}")]);
-    if check.is_strict && !lines.is_empty() {
+    let lines = findings(declared, machines, check).unwrap_or_else(|error| vec![format!("{error:#}")]);
+    // A flake that asks for more than the old behaviour gets no mere warning.
+    if (check.is_strict || !check.survive.is_empty()) && !lines.is_empty() {
         bail!(
             "these jobs cannot run on the declared hosts:\n{}\ncluster.assume in the inventory states what was made by hand",
             lines.join("\n")
@@ -101,7 +108,7 @@ pub(super) fn check(machines: &Machines) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn findings(mut declared: Declaration, machines: &Machines, assume: &Assumptions) -> anyhow::Result<Vec<String>> {
+fn findings(mut declared: Declaration, machines: &Machines, Check { assume, survive, .. }: &Check) -> anyhow::Result<Vec<String>> {
     for (name, machine) in machines {
         machine.add_to(&mut declared, name, assume.hosts.get(name).cloned().unwrap_or_default())?;
     }
@@ -111,12 +118,32 @@ fn findings(mut declared: Declaration, machines: &Machines, assume: &Assumptions
     let variable = |(path, namespace): (&str, &str)| VariableKey { namespace: namespace.into(), path: path.to_owned() };
     declared.assumed_variables = assume.variables.iter().map(|name| variable(split(name))).collect();
     declared.jobs.retain(|job| assume.unchecked.iter().all(|name| job_key(name) != job.key()));
+    for name in survive {
+        declared.surviving.extend(sites(&declared, name).context("cluster.survive")?);
+    }
     let found = placement::check(&declared, Timestamp(floe_os::unix_nanos())).map_err(anyhow::Error::msg)?;
     let describe = |key: &JobKey, reason: &str| {
         let namespace = if key.namespace == DEFAULT_NAMESPACE { String::new() } else { format!(" in namespace {}", key.namespace) };
         format!("{}: job {:?}{namespace}: {}", files.get(key).map_or("", String::as_str), key.id, reason.replace('\n', "\n  "))
     };
     Ok(found.iter().flat_map(|(key, reasons)| reasons.iter().map(|reason| describe(key, reason))).collect())
+}
+
+/// The jobs with host names that an entry of `cluster.survive` stands for: those of an app, or one job.
+fn sites(declared: &Declaration, name: &str) -> anyhow::Result<Vec<JobKey>> {
+    let all = || declared.jobs.iter().filter(|job| !job.stop && claimed_hostnames(job).next().is_some());
+    let app = |job: &Job| declared.apps.get(&job.key()).map(String::as_str);
+    let found: Vec<_> = all().filter(|job| app(job) == Some(name) || job.key() == job_key(name)).map(Job::key).collect();
+    let entry = |job: &Job| match app(job) {
+        Some(app) => app.to_owned(),
+        None if job.namespace == DEFAULT_NAMESPACE => job.id.to_string(),
+        None => format!("{}@{}", job.id, job.namespace),
+    };
+    let valid: Vec<_> = all().map(entry).collect();
+    match placement::unknown("declared app or job with a host name called", name, valid.iter().map(String::as_str)) {
+        Some(error) if found.is_empty() => bail!(error),
+        _ => Ok(found),
+    }
 }
 
 /// Reads `NAME` or `NAME@NAMESPACE`.
@@ -187,6 +214,7 @@ fn add_jobs(declared: &mut Declaration, machines: &Machines) -> anyhow::Result<B
             let own = name.rsplit_once('.').and_then(|(entry, _)| set.sources.get(entry)).or(set.file.as_ref());
             if let std::collections::btree_map::Entry::Vacant(slot) = files.entry(source.job.key()) {
                 slot.insert(own.cloned().unwrap_or_else(|| format!("services.floe.jobs of {host}")));
+                declared.apps.extend(source.app.map(|app| (source.job.key(), app)));
                 declared.jobs.push(source.job);
             }
         }

@@ -11,15 +11,17 @@ use floe_api::{
     route::endpoint,
     types::{NodeListStub, VolumeLocation},
 };
+use floe_compose::Conversion;
 use floe_model::{
     Job, Nanos, Node, NodeStatus, Task,
     app::pinned_node,
     behaviour::Behaviour,
     container::{
-        compose::{COMPOSE_ATTRIBUTE, Compose, MAX_KILL_TIMEOUT_ATTRIBUTE},
+        compose::{COMPOSE_ATTRIBUTE, Compose, MAX_KILL_TIMEOUT_ATTRIBUTE, PEER_NAMES_ATTRIBUTE},
         config_strings,
         requirements::{self, added_capabilities, allow_caps, required_attributes},
     },
+    group::Constraint,
     host_network,
     network::Port,
     node::{HOST_NAMESPACES, SchedulingEligibility, host_paths_attribute, parse_port_list, privileged_attribute},
@@ -71,6 +73,8 @@ pub(super) struct Target {
     /// `None` if the token may not read nodes, and the servers are too old to describe them.
     node: Option<Node>,
     ingress_nodes: Vec<String>,
+    /// The nodes on which a spread project's services may run. Empty for any other project.
+    pool: Vec<Node>,
     /// The networks that the project shares with others, and the nodes of those.
     neighbours: BTreeSet<(String, String)>,
     /// The project's running jobs, for what the token cannot read from the node.
@@ -128,7 +132,7 @@ async fn first_node(client: &ApiClient, nodes: &[Node], jobs: &[Job], app: &str)
 
 impl Target {
     /// The node that is named, or that has the project's data, its jobs or its networks, or else the first that suits it best.
-    pub(super) async fn choose(client: &ApiClient, named: Option<String>, jobs: &[Job], running: &Running) -> anyhow::Result<Self> {
+    pub(super) async fn choose(client: &ApiClient, draft: &Conversion, jobs: &[Job], running: &Running) -> anyhow::Result<Self> {
         let listed = read_nodes(client).await?;
         let is_listed = listed.is_some();
         let (nodes, ingress_nodes) = listed.unwrap_or_default();
@@ -138,7 +142,7 @@ impl Target {
         previous.sort_by_key(Job::runs_once);
         let (current, data) = (previous.iter().find_map(pinned_node), data(jobs, running));
         let of_data = data.iter().map(|volume| volume.node_name.as_str()).max_by_key(|name| Some(*name) == current);
-        let mut name = named.or(of_data.or(current).or(neighbours.first().map(|(_, node)| node.as_str())).map(str::to_owned));
+        let mut name = draft.node.clone().or(of_data.or(current).or(neighbours.first().map(|(_, node)| node.as_str())).map(str::to_owned));
         if name.is_none() {
             ensure!(is_listed, "this token may not read nodes: name one with x-floe.node or -node");
             name = first_node(client, &nodes, jobs, &running.app).await?;
@@ -149,7 +153,7 @@ impl Target {
             Some(node) if node.status == NodeStatus::Ready => "ineligible",
             Some(node) => node.status.as_str(),
         };
-        let node = nodes.into_iter().find(|node| takes_placements(node) && node.name == name);
+        let node = nodes.iter().find(|node| takes_placements(node) && node.name == name).cloned();
         ensure!(node.is_some() || !is_listed, "the project's node {name:?} is {reason}: see floe node status");
         let architecture = match node.as_ref().and_then(|node| node.attributes.get(ARCHITECTURE_ATTRIBUTE)) {
             Some(architecture) => architecture.clone(),
@@ -157,10 +161,18 @@ impl Target {
                 client.call(endpoint::UploadArchitectures, &[], &()).await?.value.into_iter().next().context("the cluster has no node")?
             }
         };
-        Ok(Self { name, architecture, node, ingress_nodes, neighbours, previous })
+        ensure!(is_listed || !draft.is_spread, "x-floe.spread needs newer servers, or a token that may read nodes");
+        let is_in_pool = |other: &Node| draft.is_spread && node.as_ref().is_some_and(|node| node.node_pool == other.node_pool);
+        let pool = nodes.into_iter().filter(is_in_pool).collect();
+        Ok(Self { name, architecture, node, pool, ingress_nodes, neighbours, previous })
     }
 
+    /// Keeps the job in the node's pool, and one that names no node also on the architecture of its images.
     pub(super) fn set_pool(&self, job: &mut Job) {
+        if pinned_node(job).is_none() {
+            let l_target = format!("${{attr.{ARCHITECTURE_ATTRIBUTE}}}");
+            job.constraints.push(Constraint { l_target, r_target: self.architecture.clone(), operand: "=".to_owned() });
+        }
         job.node_pool =
             self.node.as_ref().map(|node| &node.node_pool).or(self.previous.first().map(|old| &old.node_pool)).cloned().unwrap_or_default();
     }
@@ -168,6 +180,7 @@ impl Target {
     /// A port on another address would lead around ingress.
     pub(super) fn guards_on_loopback(&self) -> bool {
         match &self.node {
+            Some(_) if !self.pool.is_empty() => false,
             Some(node) => {
                 self.ingress_nodes == [self.name.as_str()] && (host_network::binds_wildcard(node) || host_network::has_public_default(node))
             }
@@ -239,7 +252,22 @@ impl Target {
                 ));
             }
         }
+        all.extend(self.pool.iter().filter_map(|node| self.obstacle_to_spreading(node)));
         all
+    }
+
+    /// The services of a spread project, and so its database, listen on ports of their nodes.
+    fn obstacle_to_spreading(&self, node: &Node) -> Option<String> {
+        let reason = if host_network::has_public_default(node) || node.attributes.contains_key(host_network::EXPOSED_ADDRESS) {
+            format!("the services' ports would be public on node {}: {}", node.name, host_network::private_ports_advice(node))
+        } else if node.name == self.name && !node.attributes.contains_key(PEER_NAMES_ATTRIBUTE) {
+            format!("node {} runs an older version, or has no service addresses: see floe node status", node.name)
+        } else if host_network::address(node, "").is_some_and(|address| address.contains(':')) {
+            format!("node {} has no IPv4 address, which service addresses need", node.name)
+        } else {
+            return None;
+        };
+        Some(format!("x-floe.spread: {reason}"))
     }
 
     fn cut_grace_period(&self, jobs: &[Job]) -> Option<String> {
@@ -261,6 +289,10 @@ impl Target {
             .map(|(network, node)| format!("the services of network {network:?} on node {node} cannot be resolved from node {name}"))
             .collect();
         all.extend(self.cut_grace_period(jobs));
+        all.extend(self.pool.iter().find(|node| host_network::binds_wildcard(node)).map(|node| {
+            let advice = host_network::private_ports_advice(node);
+            format!("x-floe.spread: the services' ports are open on all addresses of node {}: {advice}", node.name)
+        }));
         let Some(node) = &self.node else {
             all.push("this token may not read nodes, so the node's permissions and addresses were not checked".to_owned());
             return all;

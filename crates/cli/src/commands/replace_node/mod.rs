@@ -1,24 +1,29 @@
 //! `floe node replace`. It derives its work from the cluster's state, so it can be repeated after a failure.
 
 mod plan;
+mod visitors;
 
 use super::{job::replace_job, resolve, rollout::confirm, volume};
 use crate::{
-    args::{ReplaceNodeArgs, VolumeWaitArgs},
+    args::ReplaceNodeArgs,
     output::{self, View, row, table},
 };
 use anyhow::{Context, bail, ensure};
-use floe_api::{ApiClient, Rows, route::endpoint, types::VolumeOverview};
+use floe_api::{
+    ApiClient, Rows,
+    route::endpoint,
+    types::{VolumeOverview, VolumePurgeRequest},
+};
 use floe_model::{
-    AllocClientStatus, Job, JobType, Nanos, NodeId,
+    AllocClientStatus, Job, JobType, Namespace, Nanos, NodeId,
     app::{is_pin, pinned_node},
     health::Asker,
     node::STORAGE_FAULT,
+    volume_operation::VolumeKind,
 };
 use plan::Plan;
 use std::{
     collections::BTreeSet,
-    process::ExitCode,
     time::{Duration, Instant},
 };
 
@@ -43,6 +48,13 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     let loss = Loss::of(client, dead).await?;
     let mut plan = Plan::of(client, &loss, &target, args.overwrite_copies).await?;
     std::mem::take(&mut plan.table).print();
+    if let Some(address) = visitors::served_at(client, &loss.id).await? {
+        output::warning(&format!(
+            "node {} still serves visitors at {address}, and what they write there will be lost: power its machine off first",
+            loss.name
+        ));
+        ensure!(is_confirmed || confirm("Go on while it serves visitors?")?, "cancelled");
+    }
     let question =
         format!("Revoke node {} for good, and go on from these backups on node {}? Later writes are lost.", loss.name, target.name);
     ensure!(is_confirmed || confirm(&question)?, "cancelled");
@@ -62,8 +74,10 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
         job.node_pool.clone_from(&target.node_pool);
         replace_job(&client.in_namespace(job.namespace.as_str()), job).await?;
     }
+    let mut given_up = Vec::new();
     for lost in without_backup {
         if starts_empty {
+            given_up.push((&lost.namespace, &lost.volume.name));
             give_up(client, lost).await.context("repeat the command once this is fixed")?;
         } else {
             unsaved
@@ -75,8 +89,9 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     for (client, request) in &restores {
         started.push(client.call(endpoint::RestoreVolume, &[], request).await.context("repeat the command once this is fixed")?.value);
     }
-    let code = volume::started(client, &started, VolumeWaitArgs { detach: false, json: false }).await?;
-    ensure!(code == ExitCode::SUCCESS, "not all volumes are restored and in use: remove the cause, and repeat the command");
+    let are_restored = volume::await_restores(client, &started).await?;
+    forget_copies(client, &loss.id, &given_up).await?;
+    ensure!(are_restored, "not all volumes are restored and in use: remove the cause, and repeat the command");
     ensure!(
         unsaved.is_empty(),
         "jobs still wait for these volumes; floe job status says how to start without one, and floe stage remove \
@@ -141,6 +156,21 @@ async fn give_up(client: &ApiClient, lost: &VolumeOverview) -> anyhow::Result<()
         }
     }
     output::line(format!("Volume {:?} of namespace {} starts empty.", lost.volume.name, lost.namespace));
+    Ok(())
+}
+
+/// Drops the records of the dead node's named volumes whose jobs have gone on elsewhere. That deletes no file. A host volume keeps its
+/// record, because a machine that rejoins under the name would offer the old data again.
+async fn forget_copies(client: &ApiClient, dead: &NodeId, given_up: &[(&Namespace, &String)]) -> anyhow::Result<()> {
+    for copy in client.in_namespace("*").call(endpoint::VolumeOverviews, &[], &()).await?.value {
+        let is_replaced = copy.moved || given_up.contains(&(&copy.namespace, &copy.volume.name));
+        if copy.volume.node_id == *dead && copy.volume.kind == VolumeKind::Named.as_str() && is_replaced {
+            let (client, request) = (client.in_namespace(copy.namespace.as_str()), VolumePurgeRequest { volume: plan::selector(&copy) });
+            if let Err(error) = client.call(endpoint::PurgeVolume, &[("force", "true".to_owned())], &request).await {
+                output::warning(&format!("the dead copy of volume {:?} stays listed: {error}", copy.volume.name));
+            }
+        }
+    }
     Ok(())
 }
 

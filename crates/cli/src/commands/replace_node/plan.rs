@@ -24,7 +24,7 @@ pub(super) struct Plan<'a> {
     pub(super) table: View,
 }
 
-fn selector(found: &VolumeOverview) -> VolumeSelector {
+pub(super) fn selector(found: &VolumeOverview) -> VolumeSelector {
     VolumeSelector { name: found.volume.name.clone(), kind: found.volume.kind.clone(), node: found.volume.node_id.to_string() }
 }
 

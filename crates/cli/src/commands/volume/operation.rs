@@ -97,6 +97,24 @@ pub(in crate::commands) async fn started(client: &ApiClient, operations: &[Opera
     Ok(ExitCode::SUCCESS)
 }
 
+/// Follows restores and their sets to their end, with a line for each and no advice. Returns whether all are complete.
+pub(in crate::commands) async fn await_restores(client: &ApiClient, operations: &[Operation]) -> anyhow::Result<bool> {
+    let (mut warnings, mut is_complete) = (std::collections::BTreeSet::new(), true);
+    for operation in with_sets(operations) {
+        let ended = follow(client, &operation, !output::is_terminal()).await?;
+        if has_status(&ended, OperationStatus::Complete) {
+            output::line(format!("Restored {} of namespace {}.", subject(&ended), ended.namespace));
+        } else {
+            show_scratch_output(client, &ended).await;
+            output::error(&anyhow::anyhow!(failure(&ended)));
+            is_complete = false;
+        }
+        warnings.extend(Some(ended.warning).filter(|warning| !warning.is_empty()));
+    }
+    warnings.iter().for_each(|warning| output::warning(warning));
+    Ok(is_complete)
+}
+
 fn next_steps(client: &ApiClient, operation: &Operation) -> String {
     let id = namespace_flag(client, &operation.namespace) + &output::id(&operation.id, false);
     format!(

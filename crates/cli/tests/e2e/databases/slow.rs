@@ -37,7 +37,7 @@ pub(crate) fn prepare_images() {
     build_images(&["postgres15", "postgres17", "mariadb", "sqlite"]);
 }
 
-fn build_images(names: &[&str]) {
+pub(crate) fn build_images(names: &[&str]) {
     assert!(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/databases/images")).args(names).status().unwrap().success());
 }
 

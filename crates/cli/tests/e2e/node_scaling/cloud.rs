@@ -11,15 +11,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(super) const TOKEN: &str = "a-token-of-the-mock";
-pub(super) const FLOATING_ID: u64 = 42;
-pub(super) const FLOATING_ADDRESS: &str = "203.0.113.80";
+pub(crate) const TOKEN: &str = "a-token-of-the-mock";
+pub(crate) const FLOATING_ID: u64 = 42;
+pub(crate) const FLOATING_ADDRESS: &str = "203.0.113.80";
 /// Smaller than the page size that any client requests, to exercise pagination.
 const PAGE_SIZE: usize = 2;
 
 /// A fault to inject into a create request.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     RateLimit,
     /// The server is created, and the connection closes without a response.
     LostResponse,
@@ -30,7 +30,7 @@ pub(super) enum Fault {
 }
 
 #[derive(Default)]
-pub(super) struct Project {
+pub(crate) struct Project {
     pub(super) servers: BTreeMap<u64, Value>,
     /// The accepted create requests, by server ID.
     pub(super) requests: BTreeMap<u64, Value>,
@@ -42,7 +42,7 @@ pub(super) struct Project {
     /// Server types that are refused, each with the status, code and message.
     pub(super) refused: Vec<(&'static str, u16, &'static str, &'static str)>,
     /// The server that the floating IP is assigned to.
-    pub(super) floating_holder: Option<u64>,
+    pub(crate) floating_holder: Option<u64>,
     /// The servers that the floating IP has been assigned to, in order.
     pub(super) assignments: Vec<u64>,
     /// Faults to inject into the next create requests, in order.
@@ -56,8 +56,8 @@ pub(super) struct Project {
     is_shut_down: bool,
 }
 
-pub(super) struct Cloud {
-    pub(super) url: String,
+pub(crate) struct Cloud {
+    pub(crate) url: String,
     project: Arc<Mutex<Project>>,
     machines: Mutex<BTreeMap<u64, Arc<Agent>>>,
 }
@@ -67,7 +67,7 @@ fn error(status: u16, code: &str, message: &str) -> (u16, Value) {
 }
 
 impl Project {
-    pub(super) fn add(&mut self, name: &str, labels: Value) -> u64 {
+    pub(crate) fn add(&mut self, name: &str, labels: Value) -> u64 {
         self.last_id += 1;
         let id = self.last_id;
         let server = json!({ "id": id, "name": name, "status": "running", "created": "2026-01-01T00:00:00+00:00", "labels": labels });
@@ -202,7 +202,7 @@ fn serve(mut stream: TcpStream, project: &Mutex<Project>) -> io::Result<()> {
 
 impl Cloud {
     /// Listens on the loopback address of the calling thread's network namespace.
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let (listener, project) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Project>>::default());
         let (url, shared) = (format!("http://{}/v1", listener.local_addr().unwrap()), project.clone());
         listener.set_nonblocking(true).unwrap();
@@ -218,7 +218,7 @@ impl Cloud {
         Self { url, project, machines: Mutex::default() }
     }
 
-    pub(super) fn project(&self) -> MutexGuard<'_, Project> {
+    pub(crate) fn project(&self) -> MutexGuard<'_, Project> {
         self.project.lock().unwrap()
     }
 

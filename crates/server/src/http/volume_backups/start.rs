@@ -274,7 +274,8 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
     }
     check_live_copy(&state, &volume, force)?;
     // A revoked node does not return.
-    let force = force || (volume.is_named() && state.is_agent_revoked(volume.node_id.as_str()));
+    let is_lost = volume.is_named() && state.is_agent_revoked(volume.node_id.as_str());
+    let force = force || is_lost;
     let (agent, server, location) = (ctx.agent.clone(), ctx.server()?.clone(), views::location(&volume));
     let index = run_detached(async move {
         if state.host_volume(&volume.id).is_some() {
@@ -285,7 +286,7 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
                 delete_data(&agent, &state, &volume).await?
             }
             // Without its hold, the old data could be started when the node returns.
-            Some(node) if node.status.is_unreachable() && !(force && volume.is_named() && !known.is_stale()) => {
+            Some(node) if node.status.is_unreachable() && !is_lost && !(force && volume.is_named() && !known.is_stale()) => {
                 let advice = "wait for it, or if it is gone for good, run `floe node revoke NODE` and `floe system gc`, and add -force";
                 return Err(Failure::bad(format!("node {} is {}, and only it can delete the data: {advice}", node.name, node.status)));
             }

@@ -143,7 +143,7 @@ pub(super) struct Merger<'a> {
     known: BTreeSet<(String, String)>,
     /// The allocations that are not terminal. Their streams are retried while following.
     live: BTreeSet<String>,
-    /// The allocations with a current warning, which their other streams do not repeat.
+    /// The allocations and revoked nodes with a current message, which their other streams do not repeat.
     reported: BTreeSet<String>,
     following: FuturesUnordered<LocalBoxFuture<'a, NewOutput<'a>>>,
     has_read_any: bool,
@@ -292,6 +292,12 @@ impl<'a> Merger<'a> {
             }
             Err(error) if status(&error) == Some(403) => return Err(error),
             Err(error) if error.downcast_ref().is_some_and(is_not_started) => return Ok(()),
+            Err(error) if status(&error) == Some(410) => {
+                if self.reported.insert(source.node.clone()) {
+                    output::note(&format!("The logs on node {} are left out, because it is revoked.", source.node));
+                }
+                return Ok(());
+            }
             Err(error) => error,
         };
         let will_retry = self.options.follow && self.live.contains(&source.alloc);

@@ -77,6 +77,26 @@ impl ServiceHealth {
     }
 }
 
+/// The running instances of each group of a service job.
+fn instances(view: &ClusterView) -> BTreeMap<GroupKey, Vec<&AllocationListStub>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for alloc in view.allocs.iter().filter(|alloc| alloc.job_type == JobType::Service && should_run(alloc)) {
+        groups.entry((alloc.namespace.to_string(), alloc.job_id.to_string(), alloc.task_group.clone())).or_default().push(alloc);
+    }
+    groups
+}
+
+/// The newest instance of each healthy group that ran on several nodes `before`, and is now on one. With two nodes, a round of drains
+/// leaves everything on the node that was drained first.
+pub(super) fn stacked_since<'a>(before: &ClusterView, now: &'a ClusterView) -> Vec<&'a AllocationListStub> {
+    let nodes = |all: &[&AllocationListStub]| all.iter().map(|alloc| &alloc.node_id).collect::<BTreeSet<_>>().len();
+    let before = instances(before);
+    let mut groups = instances(now);
+    groups.retain(|key, all| before.get(key).is_some_and(|old| nodes(old) > 1) && all.len() > 1 && nodes(all) == 1);
+    groups.retain(|_, all| all.iter().all(|alloc| is_healthy(alloc) && alloc.desired_transition.migrate != Some(true)));
+    groups.into_values().filter_map(|all| all.into_iter().max_by_key(|alloc| (alloc.create_index, &alloc.name))).collect()
+}
+
 fn should_run(alloc: &AllocationListStub) -> bool {
     let is_replaced = !alloc.next_allocation.is_empty() && alloc.client_status != AllocClientStatus::Running;
     alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status != AllocClientStatus::Complete && !is_replaced
@@ -134,6 +154,28 @@ mod tests {
         assert_eq!(waiting.incomplete().as_deref(), Some("group g of job web has 1 of 2 healthy allocations"));
         assert!(waiting.worse_than(&services(&["running", "running"], 0)).is_some());
         assert_eq!(services(&["running", "delayed"], 0).incomplete(), None, "another allocation has its name");
+    }
+
+    #[test]
+    fn only_a_group_that_was_spread_is_moved_apart() {
+        let view = |nodes: &[(&str, &str)]| {
+            let allocs = nodes.iter().zip(1..).map(|((job, node), index)| {
+                json!({ "JobID": job, "JobType": "service", "NodeID": node, "CreateIndex": index, "DesiredStatus": "run", "ClientStatus": "running" })
+            });
+            ClusterView { allocs: serde_json::from_value(allocs.collect()).expect("allocations"), ..ClusterView::default() }
+        };
+        let before = view(&[
+            ("web", "a"),
+            ("web", "b"),
+            ("pinned", "a"),
+            ("pinned", "a"),
+            ("apart", "a"),
+            ("apart", "b"),
+            ("fewer", "a"),
+            ("fewer", "b"),
+        ]);
+        let now = view(&[("web", "a"), ("web", "a"), ("pinned", "a"), ("pinned", "a"), ("apart", "b"), ("apart", "c"), ("fewer", "a")]);
+        assert_eq!(Vec::from_iter(stacked_since(&before, &now).iter().map(|alloc| alloc.create_index)), [2]);
     }
 
     #[test]

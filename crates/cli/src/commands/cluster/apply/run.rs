@@ -1,6 +1,10 @@
 //! Performs the steps of a deployment.
 
-use super::{Apply, POLL_INTERVAL, Prepared, health::member_problem, install::Installation};
+use super::{
+    Apply, POLL_INTERVAL, Prepared,
+    health::{ServiceHealth, member_problem, stacked_since},
+    install::Installation,
+};
 use crate::commands::cluster::{
     remote::{ClusterView, Locks, Remote, probe_all},
     secrets::{self, SecretKind, Upload},
@@ -27,10 +31,17 @@ pub(super) struct StepRunner<'a> {
 impl StepRunner<'_> {
     pub(super) fn run_all(&self, locks: &mut Locks<'_>) -> anyhow::Result<()> {
         let steps = &self.prepared.deployment.steps;
+        let last_drain = steps.iter().rposition(|step| matches!(step, Step::Activate(Activation { drain: true, .. })));
+        let before = last_drain.map(|_| self.view()).transpose()?;
         for (step, number) in steps.iter().zip(1..) {
             locks.renew()?;
             self.apply.report.start_step(step, number, steps.len());
             let result = self.step(step);
+            if let Some(before) = before.as_ref().filter(|_| result.is_ok() && last_drain == Some(number - 1))
+                && let Err(error) = self.spread(before)
+            {
+                crate::output::warning(&format!("some instances may share a node; see floe doctor: {error:#}"));
+            }
             self.apply.report.end_step(step, result.is_ok());
             result?;
         }
@@ -39,6 +50,24 @@ impl StepRunner<'_> {
             self.apply.hosts.iter().try_for_each(|host| Remote(host).run(&["close"]).map(drop))?;
         }
         Ok(())
+    }
+
+    /// Moves one instance of each group that the drains have left on one node, as `floe alloc stop` does.
+    fn spread(&self, before: &ClusterView) -> anyhow::Result<()> {
+        let view = self.view()?;
+        let (health, stacked) = (ServiceHealth::from_view(&view), stacked_since(before, &view));
+        for alloc in &stacked {
+            self.apply.api.write("PUT", &format!("/v1/allocation/{}/stop", alloc.id), &())?;
+        }
+        self.retry(self.timeout(), || {
+            let view = self.apply.api.view()?;
+            let is_replaced = |old: &str| view.allocs.iter().all(|alloc| alloc.id != old || !alloc.next_allocation.is_empty());
+            let waiting = stacked.iter().find(|old| !is_replaced(old.id.as_str())).map(|old| format!("{} is not replaced yet", old.name));
+            match waiting.or_else(|| ServiceHealth::from_view(&view).worse_than(&health)).filter(|_| !stacked.is_empty()) {
+                Some(reason) => bail!("moving instances apart: {reason}"),
+                None => Ok(()),
+            }
+        })
     }
 
     fn step(&self, step: &Step) -> anyhow::Result<()> {

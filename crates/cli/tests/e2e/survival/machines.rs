@@ -1,0 +1,143 @@
+//! Three servers with clients, each on its own host, with default timing. They can have a Caddy behind a floating IP.
+
+use super::Disk;
+use crate::{
+    agent::Agent,
+    cluster::wait_voters,
+    command::{FLOE, Outcome, Running, run},
+    keyring::{kek, wait_keys_settled},
+    node_scaling::cloud::{self, Cloud},
+    notifications::receivers::{Webhook, secret_file},
+    volume_backups::fixtures::Repository,
+    world::{World, eventually, hosts::Host},
+};
+use serde_json::json;
+use std::{
+    fs, io,
+    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    thread,
+};
+
+pub(super) struct Machine {
+    pub(super) host: Host,
+    pub(super) agent: Arc<Agent>,
+    /// Has the directories of the agent and of Caddy.
+    pub(super) disk: Option<Disk>,
+    ingress: PathBuf,
+    caddy: Mutex<Option<Running>>,
+}
+
+pub(super) struct Machines<'w> {
+    world: &'w World,
+    pub(super) all: Vec<Machine>,
+    pub(super) cloud: Cloud,
+    pub(super) webhook: Webhook,
+}
+
+/// The build under test. Measurements need the shipped one.
+fn binary() -> String {
+    std::env::var("FLOE_OUTAGE_BINARY").unwrap_or_else(|_| FLOE.to_owned())
+}
+
+/// Offers a mock of the world's loopback on the host's own, whatever cuts the host off from the others.
+fn forward(host: Host, url: &str) {
+    let address: SocketAddr = url.split('/').nth(2).unwrap().parse().unwrap();
+    let listener = host.run(|| TcpListener::bind(address).unwrap());
+    thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let Ok(far) = TcpStream::connect(address) else { return };
+            for (mut from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
+                thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Write)));
+            }
+        }
+    });
+}
+
+impl<'w> Machines<'w> {
+    /// n1 leads and holds the floating IP. The machine `with_disk` gets a disk that can hang.
+    pub(super) fn start(world: &'w World, with_disk: Option<usize>) -> Self {
+        let mut machines = Self { world, all: Vec::new(), cloud: Cloud::start(), webhook: Webhook::start() };
+        let (names, repository, key) = (["n1", "n2", "n3"], Repository::new(world), kek(world, "a.kek"));
+        let [one, two, three] = names.map(|name| machines.cloud.project().add(name, json!({})));
+        machines.cloud.project().floating_holder = Some(one);
+        let hcloud = json!({ "address": machines.cloud.url, "token_file": secret_file(world, "hcloud.token", cloud::TOKEN) });
+        let servers = json!({ "n1": one, "n2": two, "n3": three });
+        for (index, name) in names.into_iter().enumerate() {
+            let (host, disk) = (world.host(), (with_disk == Some(index)).then(|| Disk::mount(world, name)));
+            let [data, ingress, spool] =
+                [format!("{name}/data"), format!("{name}/caddy"), format!("{name}.spool")].map(|dir| world.dir().join(dir));
+            [&ingress, &spool].into_iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
+            std::os::unix::fs::symlink(&spool, ingress.join("spool")).unwrap();
+            [machines.cloud.url.clone(), machines.webhook.url("/")].iter().for_each(|url| forward(host, url));
+            let mut builder = world.agent(name).on(host).wrapper(binary().into()).backs_up_to(&repository);
+            if let Some(first) = machines.all.first() {
+                builder = builder.joins(&first.agent);
+            }
+            let builder = builder.set(|c| {
+                (c["data_dir"], c["keyring"]) = (json!(data), json!({ "file": { "path": key } }));
+                c["floating_ip"] =
+                    json!({ "id": cloud::FLOATING_ID, "address": cloud::FLOATING_ADDRESS, "servers": servers, "hcloud": hcloud });
+                c["notifications"] = json!({ "webhook": { "chat": { "url": machines.webhook.url("/chat") } } });
+                (c["client"]["enabled"], c["client"]["advertise_ip"]) = (json!(true), json!(host.ip()));
+                c["client"]["images"]["sources"] = json!(["/var/cache/floe-stack", world.dir()]);
+                c["client"]["ingress"] =
+                    json!({ "directory": ingress, "spool_directory": spool, "acme_directory": "https://127.0.0.1:1/dir" });
+            });
+            machines.all.push(Machine { host, agent: builder.build(), disk, ingress, caddy: Mutex::default() });
+            machines.boot(index);
+        }
+        wait_voters(&machines.all[0].agent, &names);
+        wait_keys_settled(&machines.all[0].agent);
+        machines
+    }
+
+    pub(super) fn boot(&self, index: usize) {
+        let Machine { host, agent, ingress, caddy, .. } = &self.all[index];
+        host.drop_from(&[]);
+        let config = self.world.file("caddy.json", json!({ "admin": { "listen": "unix/admin.sock", "origins": ["floe"] } }).to_string());
+        let mut command = self.world.program("caddy", &["run", "--resume", "--config", config.to_str().unwrap()]);
+        command.current_dir(ingress).envs([("XDG_CONFIG_HOME", ingress), ("XDG_DATA_HOME", ingress)]);
+        *caddy.lock().unwrap() = Some(host.run(|| Running::start(command)));
+        agent.start();
+    }
+
+    /// `others` are the hosts besides the machines, which get no response either.
+    pub(super) fn power_off(&self, index: usize, others: &[Host]) {
+        let Machine { host, agent, .. } = &self.all[index];
+        let peers = self.all.iter().map(|machine| machine.host).filter(|peer| peer != host);
+        host.drop_from(&peers.chain(others.iter().copied()).collect::<Vec<_>>());
+        self.world.power_off(*host, agent);
+    }
+
+    /// Cuts the machine off from the others, as a fault of the private network does. `None` ends that.
+    pub(super) fn isolate(&self, index: Option<usize>) {
+        let hosts: Vec<_> = self.all.iter().map(|machine| machine.host).collect();
+        let pairs = index.into_iter().flat_map(|index| hosts.iter().map(move |other| (index, *other)));
+        let pairs: Vec<_> = pairs.map(|(index, other)| (hosts[index], other)).filter(|(own, other)| own != other).collect();
+        crate::world::hosts::partition(&hosts, &pairs);
+    }
+
+    /// Runs a shell line on a machine, in the directory `dir` of the world.
+    pub(super) fn sh(&self, index: usize, dir: &str, line: &str) -> Outcome {
+        let Machine { host, agent, .. } = &self.all[index];
+        let mut command = self.world.program("sh", &["-ec", &format!("floe() {{ '{}' \"$@\"; }}\n{line}", binary())]);
+        command.current_dir(self.world.dir().join(dir)).env("FLOE_ADDR", format!("http://{}", agent.http()));
+        host.run(|| run(command))
+    }
+
+    /// Ends what runs on a disk, so that it can be unmounted.
+    pub(super) fn stop(&self) {
+        for machine in self.all.iter().filter(|machine| machine.disk.is_some()) {
+            machine.agent.api().stop_all_jobs();
+            let tasks = format!(" {}/alloc/", machine.agent.data().display());
+            eventually("the tasks are gone", || {
+                (!fs::read_to_string("/proc/thread-self/mountinfo").unwrap().contains(&tasks)).then_some(())
+            });
+            // While Caddy runs, an agent leaves its DNS server behind.
+            machine.caddy.lock().unwrap().take();
+            assert!(machine.agent.terminate().success());
+        }
+    }
+}
