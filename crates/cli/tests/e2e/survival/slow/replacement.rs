@@ -69,7 +69,8 @@ fn a_node_that_still_serves_is_replaced_forgotten_and_closed() {
         }
         assert!(commands.len() >= 5, "{problems}");
         for command in commands {
-            let outcome = sh(&command);
+            // On a terminal, a restore would ask.
+            let outcome = sh(&command.replace("volume restore", "volume restore -yes"));
             assert!(!outcome.stderr.contains("Error") && !outcome.stdout.is_empty(), "{command}: {outcome:#?}");
         }
 
