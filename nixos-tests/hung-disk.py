@@ -24,6 +24,8 @@ instances = running(other, "web")
 with subtest("Caddy's spool is in memory"):
     sick.succeed("touch /run/floe-ingress/mark")
     sick.succeed("test -e /proc/$(systemctl show --value --property MainPID floe-ingress)/root/var/lib/floe-ingress/spool/mark")
+    # After a rollback of the unit, Caddy resumes its configuration and writes to the mount point.
+    t.assertEqual(sick.succeed("stat --format %U /var/lib/floe-ingress/spool").strip(), "floe-ingress")
 
 with subtest("a leader whose disk hangs gives way and is named, and every machine serves the site meanwhile"):
     sick.succeed("fsfreeze --freeze /")

@@ -67,7 +67,7 @@ let
   setOf = names: lib.genAttrs names (_: true);
   named = setOf (
     search "(/var/(lib|backups|db|spool)/[a-zA-Z0-9_-]+)"
-    ++ map (name: "/var/lib/${name}") (search "StateDirectory =[[:space:]]+\"?([^\";]+)")
+    ++ map (name: "/var/lib/${name}") (search "StateDirectory =[[:space:]]+\"?([^\"; ]+)")
   );
 
   encrypted = tool: option: directory: {

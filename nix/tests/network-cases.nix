@@ -113,6 +113,7 @@
       };
       gives.configuration.client.ingress = {
         directory = "/var/lib/floe-ingress";
+        spool_directory = "/run/floe-ingress";
         email = "ops@example.com";
       };
       gives.networking.firewall.allowedTCPPorts = [
