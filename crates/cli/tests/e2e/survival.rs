@@ -50,10 +50,14 @@ mod slow {
         cluster::{fast_autopilot, leader, wait_voters, write_retrying},
         files::floe,
         job::service,
+        notifications::receivers::Webhook,
         world::{World, eventually, world},
     };
     use serde_json::{Value, json};
-    use std::{sync::Arc, time::Instant};
+    use std::{
+        sync::Arc,
+        time::{Duration, Instant},
+    };
 
     /// Adds n2 and n3, as servers and clients.
     fn grow(world: &World, first: Arc<Agent>) -> Vec<Arc<Agent>> {
@@ -111,6 +115,26 @@ mod slow {
             eventually("the tasks are gone", || {
                 (!std::fs::read_to_string("/proc/thread-self/mountinfo").unwrap().contains(&tasks)).then_some(())
             });
+            assert!(n1.terminate().success());
+        });
+    }
+
+    #[test]
+    fn the_heartbeat_of_a_single_server_stops_while_its_disk_hangs() {
+        world(|world| {
+            let (disk, webhook) = (Disk::mount(world, "n1.data"), Webhook::start());
+            let heartbeat = json!({ "url": webhook.url("/ping"), "interval": "1s" });
+            let n1 = world.agent("n1").server_only().set(|c| c["notifications"] = json!({ "heartbeat": heartbeat })).start();
+            let is_beating = || {
+                let before = webhook.requests("/ping").len();
+                std::thread::sleep(Duration::from_secs(4));
+                webhook.requests("/ping").len() > before
+            };
+            eventually("heartbeats come", || is_beating().then_some(()));
+            disk.hang();
+            eventually("they stop", || (!is_beating()).then_some(()));
+            disk.recover();
+            eventually("they come again", || is_beating().then_some(()));
             assert!(n1.terminate().success());
         });
     }
