@@ -29,7 +29,7 @@ pub struct Setup {
     pub dependencies: BTreeMap<JobKey, Vec<JobId>>,
 }
 
-const ADD_SERVERS: &str = "run three servers";
+const ADD_SERVERS: &str = "keep three servers running";
 
 fn seconds(time: Nanos) -> u64 {
     time.to_std().as_secs()

@@ -35,7 +35,7 @@ async function load(selected: string): Promise<Row[]> {
       : undefined;
     return { overview, dynamic: byId.get(overview.Volume.VolumeID), operation };
   };
-  return Promise.all(overviews.map(row));
+  return Promise.all(overviews.filter((overview) => !overview.Abandoned).map(row));
 }
 
 function progress({ Description, Progress }: Operation): string {

@@ -58,6 +58,10 @@ wire! {
         /// Whether a database writes it, and no `backup` block covers it.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "UnsavedDatabase" is_unsaved_database: bool,
+        /// Whether this is a copy on a revoked node that no job needs any more. The CLI and the UI leave it out. The record stays, so
+        /// that the files are known as a stale copy if the machine rejoins.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Abandoned" is_abandoned: bool,
     }
 
     /// Starts a backup of a volume, and of the others that its allocation writes.

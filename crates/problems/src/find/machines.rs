@@ -49,7 +49,7 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
     for node in state.nodes().filter(|node| !state.is_agent_revoked(node.id.as_str())) {
         if node.status.is_unreachable() {
             let expiry = observed.expired_clients.get(node.id.as_str());
-            let finding = || expiry.map_or_else(|| down(node), |client| expired(node_object(node), client));
+            let finding = || expiry.map_or_else(|| down(state, node), |client| expired(node_object(node), client));
             found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(finding));
         } else {
             let fault = node.attributes.get(STORAGE_FAULT).map(|fault| failing_disk(node_object(node), fault));
@@ -97,13 +97,15 @@ fn newest_ready_nodes(state: &State) -> BTreeMap<&str, u64> {
     newest
 }
 
-fn down(node: &Node) -> Finding {
+fn down(state: &State, node: &Node) -> Finding {
     let (severity, grace) = if is_drained(node) { (Severity::Warning, MAINTENANCE_GRACE) } else { (Severity::Critical, Nanos::ZERO) };
-    let next = format!(
-        "Check that the machine is up, that its agent runs, and that it can reach the servers. If it is gone for good, run floe node revoke {}, \
-         or floe node replace to also restore its volumes elsewhere.",
-        short(node.id.as_str())
-    );
+    let others = state.nodes().filter(|other| other.is_schedulable() && other.node_pool == node.node_pool);
+    let removal = match others.map(|other| &other.name).min() {
+        Some(other) => format!("`floe node replace -with {other} {}` revokes it and restores its volumes", node.name),
+        None => format!("add a node for floe node replace, or run `floe node revoke {}`", short(node.id.as_str())),
+    };
+    let next =
+        format!("Check that the machine is up, that its agent runs, and that it can reach the servers. If it is gone for good, {removal}.");
     let finding = Finding::new(node_object(node), Kind::NodeDown, severity, &format!("Node {} is {}", node.name, node.status))
         .cause("The servers receive no heartbeats from it.")
         .causes(is_drained(node).then_some("It was drained before."));

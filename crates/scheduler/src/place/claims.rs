@@ -167,6 +167,13 @@ impl<'a> Placer<'a> {
         let has_backup = self.view.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
         let targets = self.view.nodes().filter(|other| other.is_schedulable() && other.node_pool == self.job.node_pool);
         let target = targets.map(|other| other.name.as_str()).min().unwrap_or("NODE");
+        // Neither a restore nor a deleted claim would free a job that names the node, as those of a Compose project do.
+        if is_lost && floe_model::app::pinned_node(self.job) == Some(name) {
+            return format!(
+                "missing {} of claim {claim} (the data is on node {name}{state}; bring that node back, or run `floe node replace -with {target} {name}`)",
+                data.volume
+            );
+        }
         let restore = format!("; to restore its backup, run `floe volume restore {scope}-to-node {target} {}`", data.volume.name);
         let keep = match is_lost {
             true if has_backup => restore.as_str(),

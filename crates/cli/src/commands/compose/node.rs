@@ -154,7 +154,10 @@ impl Target {
             Some(node) => node.status.as_str(),
         };
         let node = nodes.iter().find(|node| takes_placements(node) && node.name == name).cloned();
-        ensure!(node.is_some() || !is_listed, "the project's node {name:?} is {reason}: see floe node status");
+        ensure!(
+            node.is_some() || !is_listed,
+            "the project's node {name:?} is {reason}: see floe node status; floe node replace moves the project off a dead one"
+        );
         let architecture = match node.as_ref().and_then(|node| node.attributes.get(ARCHITECTURE_ATTRIBUTE)) {
             Some(architecture) => architecture.clone(),
             None => {
@@ -289,9 +292,10 @@ impl Target {
             .map(|(network, node)| format!("the services of network {network:?} on node {node} cannot be resolved from node {name}"))
             .collect();
         all.extend(self.cut_grace_period(jobs));
-        all.extend(self.pool.iter().find(|node| host_network::binds_wildcard(node)).map(|node| {
-            let advice = host_network::private_ports_advice(node);
-            format!("x-floe.spread: the services' ports are open on all addresses of node {}: {advice}", node.name)
+        let open: Vec<_> = self.pool.iter().filter(|node| host_network::binds_wildcard(node)).collect();
+        all.extend(open.first().map(|node| {
+            let names = Vec::from_iter(open.iter().map(|node| node.name.as_str()).collect::<BTreeSet<_>>()).join(", ");
+            format!("x-floe.spread: the services' ports are open on all addresses of {names}: {}", host_network::private_ports_advice(node))
         }));
         let Some(node) = &self.node else {
             all.push("this token may not read nodes, so the node's permissions and addresses were not checked".to_owned());

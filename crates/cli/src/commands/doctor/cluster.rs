@@ -96,8 +96,16 @@ impl Cluster {
 
     pub(super) fn nodes(&self) -> CheckResult {
         let not_ready = borrow_result(&self.nodes)?.iter().filter(|node| node.status != NodeStatus::Ready);
+        let other = self.ready_nodes()?.filter(|node| node.is_schedulable()).map(|node| &node.name).min();
         let fix = |node: &Node| {
-            format!("run floe doctor there; if it is gone for good: floe node revoke{REGION} {} && floe system gc{REGION}", node.id)
+            let removal = match other {
+                Some(other) => format!("replace{REGION} -with {other}"),
+                None => format!("revoke{REGION}"),
+            };
+            format!(
+                "run floe doctor there; if it is gone for good: floe node {removal} {}; once it is revoked: floe system gc{REGION}",
+                node.id
+            )
         };
         let not_ready = not_ready.map(|node| finding(format!("node {} is {}", node.name, node.status), fix(node)));
         let unhealthy =

@@ -9,17 +9,12 @@ use crate::{
     output::{self, View, row, table},
 };
 use anyhow::{Context, bail, ensure};
-use floe_api::{
-    ApiClient, Rows,
-    route::endpoint,
-    types::{VolumeOverview, VolumePurgeRequest},
-};
+use floe_api::{ApiClient, Rows, route::endpoint, types::VolumeOverview};
 use floe_model::{
-    AllocClientStatus, Job, JobType, Namespace, Nanos, NodeId,
+    AllocClientStatus, Job, JobType, Nanos, NodeId,
     app::{is_pin, pinned_node},
-    health::Asker,
+    health::{Asker, Health},
     node::STORAGE_FAULT,
-    volume_operation::VolumeKind,
 };
 use plan::Plan;
 use std::{
@@ -28,6 +23,8 @@ use std::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the command waits without a word, and how long for the checks of apps that have just started.
+const QUIET_TIME: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A dead node, and what depends on it.
@@ -43,7 +40,13 @@ struct Loss {
 
 pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyhow::Result<View> {
     let (dead, with, is_confirmed) = (args.node.as_str(), args.with.as_str(), args.yes);
-    let target = client.node(resolve::node(client, with).await?.id.as_str()).await?;
+    // A machine that was reset has its name twice, until its revoked node is collected.
+    let ready = client.nodes(Rows::default()).await?.into_iter().filter(|node| node.name == with && !node.status.is_unreachable());
+    let target = match ready.collect::<Vec<_>>().as_slice() {
+        [only] => only.id.clone(),
+        _ => resolve::node(client, with).await?.id,
+    };
+    let target = client.node(target.as_str()).await?;
     ensure!(target.is_schedulable(), "node {} takes no allocations", target.name);
     let loss = Loss::of(client, dead).await?;
     let mut plan = Plan::of(client, &loss, &target, args.overwrite_copies).await?;
@@ -65,19 +68,17 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
         plan.delete_stale_copies(client).await?;
         plan = Plan::of(client, &loss, &target, false).await?;
     }
-    let Plan { restores, mut unsaved, without_backup, .. } = plan;
+    let Plan { restores, mut unsaved, without_backup, misfits, .. } = plan;
     fence(client, loss.id.as_str()).await.context("fence the node")?;
     output::line(format!("Node {} is revoked. Make sure that its machine is off.", loss.name));
-    for mut job in loss.jobs.iter().filter(|job| pinned_node(job) == Some(&loss.name) && loss.name != target.name).cloned() {
+    for mut job in loss.jobs.iter().filter(|job| loss.moves_to(job, &target.name, &misfits)).cloned() {
         output::line(format!("Moving job {:?}; if its file names the node, change it there too", job.id));
         job.constraints.iter_mut().filter(|constraint| is_pin(constraint)).for_each(|pin| pin.r_target.clone_from(&target.name));
         job.node_pool.clone_from(&target.node_pool);
         replace_job(&client.in_namespace(job.namespace.as_str()), job).await?;
     }
-    let mut given_up = Vec::new();
     for lost in without_backup {
         if starts_empty {
-            given_up.push((&lost.namespace, &lost.volume.name));
             give_up(client, lost).await.context("repeat the command once this is fixed")?;
         } else {
             unsaved
@@ -86,15 +87,20 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     }
     // All start at once, because one job may wait for another's data.
     let mut started = Vec::new();
+    for copy in loss.stale_copies.iter().filter(|copy| copy.volume.node_id == loss.id && !copy.operation_id.is_empty()) {
+        // An interrupted run has started it.
+        let client = client.in_namespace(copy.namespace.as_str());
+        started.push(client.call(endpoint::VolumeOperation(copy.operation_id.clone()), &[], &()).await?.value);
+    }
     for (client, request) in &restores {
         started.push(client.call(endpoint::RestoreVolume, &[], request).await.context("repeat the command once this is fixed")?.value);
     }
     let are_restored = volume::await_restores(client, &started).await?;
-    forget_copies(client, &loss.id, &given_up).await?;
     ensure!(are_restored, "not all volumes are restored and in use: remove the cause, and repeat the command");
+    let elsewhere = if misfits.is_empty() { "" } else { "another node for -with may take a backup; " };
     ensure!(
         unsaved.is_empty(),
-        "jobs still wait for these volumes; floe job status says how to start without one, and floe stage remove \
+        "jobs still wait for these volumes; {elsewhere}floe job status says how to start without one, and floe stage remove \
          lets you recreate a stage:\n  {}",
         unsaved.join("\n  ")
     );
@@ -105,6 +111,17 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
 }
 
 impl Loss {
+    /// Whether a job that names a node is to name `target`. The jobs of an app whose backup cannot go there stay with the dead node, so that
+    /// a run with another target still finds them.
+    fn moves_to(&self, job: &Job, target: &str, misfits: &[&VolumeOverview]) -> bool {
+        let uses = |job: &Job, found: &VolumeOverview| found.namespace == job.namespace && found.jobs.contains(&job.id);
+        let is_sibling =
+            |other: &&Job| other.id == job.id || (other.namespace == job.namespace && job.app().is_some() && other.app() == job.app());
+        let is_stuck = self.jobs.iter().filter(is_sibling).any(|other| misfits.iter().any(|found| uses(other, found)));
+        let follows = |node: &str| node == self.name || self.volumes.iter().any(|found| uses(job, found));
+        !is_stuck && pinned_node(job).is_some_and(|node| node != target && follows(node))
+    }
+
     async fn of(client: &ApiClient, dead: &str) -> anyhow::Result<Self> {
         let everywhere = client.in_namespace("*");
         let mut volumes = everywhere.call(endpoint::VolumeOverviews, &[], &()).await?.value;
@@ -159,28 +176,21 @@ async fn give_up(client: &ApiClient, lost: &VolumeOverview) -> anyhow::Result<()
     Ok(())
 }
 
-/// Drops the records of the dead node's named volumes whose jobs have gone on elsewhere. That deletes no file. A host volume keeps its
-/// record, because a machine that rejoins under the name would offer the old data again.
-async fn forget_copies(client: &ApiClient, dead: &NodeId, given_up: &[(&Namespace, &String)]) -> anyhow::Result<()> {
-    for copy in client.in_namespace("*").call(endpoint::VolumeOverviews, &[], &()).await?.value {
-        let is_replaced = copy.moved || given_up.contains(&(&copy.namespace, &copy.volume.name));
-        if copy.volume.node_id == *dead && copy.volume.kind == VolumeKind::Named.as_str() && is_replaced {
-            let (client, request) = (client.in_namespace(copy.namespace.as_str()), VolumePurgeRequest { volume: plan::selector(&copy) });
-            if let Err(error) = client.call(endpoint::PurgeVolume, &[("force", "true".to_owned())], &request).await {
-                output::warning(&format!("the dead copy of volume {:?} stays listed: {error}", copy.volume.name));
-            }
-        }
-    }
-    Ok(())
-}
-
 /// The apps that had something on the node, as they are now.
 async fn apps(client: &ApiClient, loss: &Loss) -> anyhow::Result<View> {
-    let mut all = match client.in_namespace("*").call(endpoint::Apps, &[], &()).await {
-        Err(error) if error.is_unsupported() => Vec::new(),
-        all => all?.value,
+    let started = Instant::now();
+    let all = loop {
+        let mut all = match client.in_namespace("*").call(endpoint::Apps, &[], &()).await {
+            Err(error) if error.is_unsupported() => Vec::new(),
+            all => all?.value,
+        };
+        all.retain(|app| loss.jobs.iter().any(|job| job.namespace == app.namespace && app.jobs.iter().any(|own| own.id == job.id)));
+        let is_starting = all.iter().flat_map(|app| &app.jobs).any(|job| matches!(job.verdict.health, Health::Starting | Health::Degraded));
+        if !is_starting || started.elapsed() > QUIET_TIME {
+            break all;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
-    all.retain(|app| loss.jobs.iter().any(|job| job.namespace == app.namespace && app.jobs.iter().any(|own| own.id == job.id)));
     let rows = table(["App", "Namespace", "Health", "URL"], &all, |app| {
         row![app.name, app.namespace, output::status(&app.health), app.urls.join(" ")]
     });
@@ -198,13 +208,16 @@ async fn fence(client: &ApiClient, id: &str) -> anyhow::Result<()> {
 
 async fn await_start(client: &ApiClient, job: &Job, dead: &NodeId) -> anyhow::Result<()> {
     let wanted: u32 = job.task_groups.iter().map(floe_model::TaskGroup::count).sum();
-    let started = Instant::now();
+    let (started, mut has_said) = (Instant::now(), false);
     loop {
         let allocs = client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await?.value;
         if allocs.iter().filter(|alloc| Asker::NodeReplace.accepts(alloc.instance().assess().condition) && alloc.node_id != *dead).count()
             >= wanted as usize
         {
             return Ok(());
+        }
+        if started.elapsed() > QUIET_TIME && !std::mem::replace(&mut has_said, true) {
+            output::note(&format!("Waiting for job {0:?}; floe job status -namespace {1} {0} shows why.", job.id, job.namespace));
         }
         ensure!(started.elapsed() < START_TIMEOUT, "the data is restored, but job {:?} does not run: see floe job status", job.id);
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -21,10 +21,12 @@ pub(super) struct Plan<'a> {
     pub(super) without_backup: Vec<&'a VolumeOverview>,
     /// The other volumes in use that cannot be restored, with the reason.
     pub(super) unsaved: Vec<String>,
+    /// Those of them that have a backup, which another target may take.
+    pub(super) misfits: Vec<&'a VolumeOverview>,
     pub(super) table: View,
 }
 
-pub(super) fn selector(found: &VolumeOverview) -> VolumeSelector {
+fn selector(found: &VolumeOverview) -> VolumeSelector {
     VolumeSelector { name: found.volume.name.clone(), kind: found.volume.kind.clone(), node: found.volume.node_id.to_string() }
 }
 
@@ -98,6 +100,7 @@ impl<'a> Plan<'a> {
         if is_needed && has_nothing && volume.kind == VolumeKind::Named.as_str() {
             self.without_backup.push(lost);
         } else if is_needed {
+            self.misfits.extend(latest.map(|_| lost));
             self.unsaved.push(format!("{namespace}/{}: {reason}", volume.name));
         }
         Ok(format!("NOT RESTORED: {reason}"))

@@ -358,9 +358,11 @@ async fn result(client: &ApiClient, operation: &Operation) -> String {
     format!("{data} is now in {target} ({size}).\nConsistency: {used}{pause}\n{rest}")
 }
 
-/// Whether `old` is still listed as a stale copy. It is not once it was deleted, or its node is gone. Assumed if the list is unavailable.
+/// Whether `old` is still listed as a stale copy. It is not once it was deleted, or its node is revoked. Assumed if the list is unavailable.
 async fn is_left_behind(client: &ApiClient, operation: &Operation, old: &VolumeLocation) -> bool {
-    let is_old = |found: &VolumeOverview| found.moved && (&found.volume.node_id, &found.volume.name) == (&old.node_id, &old.name);
+    let is_old = |found: &VolumeOverview| {
+        found.moved && !found.is_abandoned && (&found.volume.node_id, &found.volume.name) == (&old.node_id, &old.name)
+    };
     client.call(endpoint::VolumeOverviews, &in_namespace(operation), &()).await.map_or(true, |all| all.value.iter().any(is_old))
 }
 

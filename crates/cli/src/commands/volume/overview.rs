@@ -131,7 +131,8 @@ pub(super) fn cells(found: &VolumeOverview) -> [String; 3] {
 }
 
 pub(super) fn listing(client: &ApiClient, all: &[&VolumeOverview]) -> View {
-    table(row!["Name", namespace_column(client), "Type", "Node", "Jobs", COLUMNS[0], COLUMNS[1], COLUMNS[2]], all, |found| {
+    let listed = all.iter().filter(|found| !found.is_abandoned);
+    table(row!["Name", namespace_column(client), "Type", "Node", "Jobs", COLUMNS[0], COLUMNS[1], COLUMNS[2]], listed, |found| {
         let [size, backup, hold] = cells(found);
         row![found.volume.name, found.namespace, found.volume.kind, node_name(&found.volume), jobs(found), size, backup, hold]
     })

@@ -103,6 +103,15 @@ impl<'w> Machines<'w> {
         agent.start();
     }
 
+    /// Resets a machine that is off, and boots it with a new identity.
+    pub(super) fn rejoin(&self, index: usize) {
+        let agent = &self.all[index].agent;
+        self.sh(index, "", &format!("floe operator reset -confirm -data-dir {}", agent.data().display())).ok();
+        let token = self.all[0].agent.api().put("/v1/operator/join-token", &json!({ "Role": "server" }));
+        self.world.file(&format!("{}.token", agent.name()), token["Token"].as_str().unwrap());
+        self.boot(index);
+    }
+
     /// `others` are the hosts besides the machines, which get no response either.
     pub(super) fn power_off(&self, index: usize, others: &[Host]) {
         let Machine { host, agent, .. } = &self.all[index];

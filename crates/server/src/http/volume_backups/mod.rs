@@ -88,6 +88,8 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
         row.is_unsaved_database = known.policy.is_none()
             && state.namespace(namespace).is_some_and(|own| !own.meta.contains_key(floe_model::stage::STAGE_KEY))
             && groups.flat_map(floe_admission::database_volumes).any(|data| known.volume.is_named_by(&data));
+        let is_replaced = row.moved || (known.users.is_empty() && row.last_backup_time.is_never() && known.volume.is_named());
+        row.is_abandoned = is_replaced && known.operation.is_none() && state.is_agent_revoked(known.volume.node_id.as_str());
         if !has_repository {
             row.next_backup_time = floe_model::Timestamp::NEVER;
         }

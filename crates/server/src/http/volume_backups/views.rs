@@ -39,6 +39,7 @@ pub(super) fn overview(ctx: &Ctx, known: &KnownVolume, namespace: &Namespace, no
         last_error: status.error,
         drill: status.drill,
         is_unsaved_database: false,
+        is_abandoned: false,
         hold: known.hold.as_ref().map(ToString::to_string).unwrap_or_default(),
         moved: known.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved),
         operation_id: known.operation.as_ref().map(|operation| operation.id.clone()).unwrap_or_default(),

@@ -59,9 +59,10 @@ fn a_node_that_still_serves_is_replaced_forgotten_and_closed() {
         machines.sh(2, "", &format!("{rules}; {cut}")).ok();
         let has_all = |text: &String| ["Node n3 is", "\"web\"", "\"queue\"", "\"notes\""].iter().all(|part| text.contains(part));
         let problems = eventually("the problems are open", || Some(sh("floe problems -verbose").stdout).filter(has_all));
-        // Each job's data goes another way, so the two commands that decide about data run for one job each.
-        let (changes, mut commands): (Vec<_>, Vec<_>) =
-            advised(&problems).into_iter().partition(|command| command.contains("claim delete") || command.contains("volume restore"));
+        // Each job's data goes another way, so the commands that decide about data run for one job each.
+        let (changes, mut commands): (Vec<_>, Vec<_>) = advised(&problems)
+            .into_iter()
+            .partition(|command| ["claim delete", "volume restore", "node replace"].iter().any(|verb| command.contains(verb)));
         for (job, verb) in [("notes", "volume restore"), ("queue", "claim delete")] {
             let status = sh(&format!("floe job status -namespace shop {job}")).ok();
             let own = advised(&status).into_iter().find(|command| command.contains(verb) && changes.contains(command));
@@ -74,21 +75,29 @@ fn a_node_that_still_serves_is_replaced_forgotten_and_closed() {
             assert!(!outcome.stderr.contains("Error") && !outcome.stdout.is_empty(), "{command}: {outcome:#?}");
         }
 
-        let first = sh("floe node replace -yes -with n2 n3");
+        let replace = changes.iter().find(|command| command.contains("node replace -with")).unwrap_or_else(|| panic!("{problems}"));
+        let first = sh(&format!("{replace} -yes"));
         assert_contains(&first.stderr, &["node n3 still serves visitors at", "shop/cache: it has no backup"]);
         assert_contains(&first.stdout, &["Restored backup"]);
         assert_eq!((first.code, first.stdout.contains("volume delete")), (Some(1), false));
-        assert_contains(&sh("floe node replace -yes -start-empty -with n2 n3").ok(), &["Node n2 has replaced node n3"]);
+        assert_contains(&sh(&format!("{replace} -yes -start-empty")).ok(), &["Node n1 has replaced node n3"]);
         eventually("the site has its data", || (visit(0).stdout == page).then_some(()));
         let volumes = sh("floe volume status -namespace shop").ok();
-        let is_dead_copy = |line: &str| line.contains("n3") && !line.contains("queue");
-        assert!(volumes.contains("pages") && !volumes.lines().any(is_dead_copy), "{volumes}");
+        assert!(volumes.contains("pages") && !volumes.contains("n3"), "{volumes}");
         let logs = sh("floe logs -all -namespace shop web");
         assert_eq!((logs.code, logs.stdout.contains("started"), logs.stderr.lines().count()), (Some(0), true, 1), "{logs:#?}");
 
         machines.sh(2, "", "nft delete table inet rpc").ok();
         let refused = Some(7);
         eventually("the revoked node closes its ingress", || (visit(2).code == refused).then_some(()));
+
+        // The repaired machine rejoins with its old files, and takes the data back.
         machines.power_off(2, &[]);
+        machines.rejoin(2);
+        sh("floe volume backup -namespace shop pages").ok();
+        let copies = sh("floe volume status -namespace shop").ok();
+        assert!(copies.lines().any(|line| ["pages", "n3", "moved"].iter().all(|word| line.contains(word))), "{copies}");
+        sh("floe volume delete -namespace shop -force -node n3 pages; floe volume move -namespace shop pages n3").ok();
+        eventually("the site has its data", || (visit(2).stdout == page).then_some(()));
     });
 }
