@@ -43,6 +43,7 @@ pub mod preview;
 mod proposed;
 mod rank;
 mod reconcile;
+mod replacement;
 mod resources;
 mod rng;
 mod rules;
@@ -55,6 +56,7 @@ pub use explain::explain;
 pub use explanation::Explanation;
 pub use feasible::{BRIDGE_ATTRIBUTE, constraint_filter, feasibility_filter, is_in_datacenter_and_pool};
 pub use preview::{Preview, preview};
+pub use replacement::replacement_in;
 pub use unblock::may_unblock;
 
 use draft::Draft;

@@ -99,8 +99,7 @@ fn newest_ready_nodes(state: &State) -> BTreeMap<&str, u64> {
 
 fn down(state: &State, node: &Node) -> Finding {
     let (severity, grace) = if is_drained(node) { (Severity::Warning, MAINTENANCE_GRACE) } else { (Severity::Critical, Nanos::ZERO) };
-    let others = state.nodes().filter(|other| other.is_schedulable() && other.node_pool == node.node_pool);
-    let removal = match others.map(|other| &other.name).min() {
+    let removal = match floe_scheduler::replacement_in(state, &node.node_pool) {
         Some(other) => format!("`floe node replace -with {other} {}` revokes it and restores its volumes", node.name),
         None => format!("add a node for floe node replace, or run `floe node revoke {}`", short(node.id.as_str())),
     };

@@ -63,6 +63,8 @@ fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Opti
     let writers = row.into_iter().flat_map(|row| &row.record.writers).map(|writer| writer.job_key());
     let job = users.chain(writers).find(|job| job.namespace == volume.namespace).unwrap_or_default().id;
     let found = |kind, severity, what: &str| finding(volume, &job, kind, severity, &format!("The {volume} {what}"));
+    // The data may have moved on since it left this copy.
+    let latest = |next: &VolumeRef| state.live_successor(&volume.key()).unwrap_or_else(|| next.clone());
     let (finding, next) = match known.hold.as_ref().and_then(|hold| hold.moved_to.as_ref()) {
         Some(live) if known.users.iter().any(|user| user.is_claimed) => (
             found(Kind::VolumeDataMissing, Severity::Critical, "is a stale copy").cause(format!("The data went to {live}.")),
@@ -70,7 +72,7 @@ fn examine(state: &State, known: &KnownVolume, row: Option<&VolumeMark>) -> Opti
         ),
         Some(live) if row?.is_diverged && has_files(row?) => (
             found(Kind::VolumeDiverged, Severity::Warning, "may have writes that the live copy lacks")
-                .cause(format!("Its jobs now use {live}, which did not get the last content of this copy."))
+                .cause(format!("Its jobs now use {}, which did not get the last content of this copy.", latest(live)))
                 .cause(format!("Its files are in {}.", row?.record.path)),
             "Save what you need and run floe volume delete -force, or go back to this copy.",
         ),

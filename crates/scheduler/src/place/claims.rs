@@ -165,8 +165,7 @@ impl<'a> Placer<'a> {
         let scope = if namespace == DEFAULT_NAMESPACE { String::new() } else { format!("-namespace {namespace} ") };
         let is_lost = node.is_none_or(|node| node.status.is_unreachable());
         let has_backup = self.view.volume_status(&key).is_some_and(|status| status.last_backup.is_some());
-        let targets = self.view.nodes().filter(|other| other.is_schedulable() && other.node_pool == self.job.node_pool);
-        let target = targets.map(|other| other.name.as_str()).min().unwrap_or("NODE");
+        let target = is_lost.then(|| crate::replacement_in(self.view, &self.job.node_pool)).flatten().unwrap_or("NODE");
         // Neither a restore nor a deleted claim would free a job that names the node, as those of a Compose project do.
         if is_lost && floe_model::app::pinned_node(self.job) == Some(name) {
             return format!(

@@ -9,12 +9,17 @@ use crate::{
     output::{self, View, row, table},
 };
 use anyhow::{Context, bail, ensure};
-use floe_api::{ApiClient, Rows, route::endpoint, types::VolumeOverview};
+use floe_api::{
+    ApiClient, Rows,
+    route::endpoint,
+    types::{VolumeOperationDetails, VolumeOverview},
+};
 use floe_model::{
     AllocClientStatus, Job, JobType, Nanos, NodeId,
     app::{is_pin, pinned_node},
     health::{Asker, Health},
     node::STORAGE_FAULT,
+    volume_operation::OperationKind,
 };
 use plan::Plan;
 use std::{
@@ -48,7 +53,14 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     };
     let target = client.node(target.as_str()).await?;
     ensure!(target.is_schedulable(), "node {} takes no allocations", target.name);
-    let loss = Loss::of(client, dead).await?;
+    let mut loss = Loss::of(client, dead).await?;
+    let running = loss.running_restores(client).await?;
+    if !running.is_empty() {
+        output::line("Waiting for the restores that are under way.");
+        // One that fails is planned again.
+        volume::await_restores(client, &running).await?;
+        loss = Loss::of(client, dead).await?;
+    }
     let mut plan = Plan::of(client, &loss, &target, args.overwrite_copies).await?;
     std::mem::take(&mut plan.table).print();
     if let Some(address) = visitors::served_at(client, &loss.id).await? {
@@ -87,11 +99,6 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     }
     // All start at once, because one job may wait for another's data.
     let mut started = Vec::new();
-    for copy in loss.stale_copies.iter().filter(|copy| copy.volume.node_id == loss.id && !copy.operation_id.is_empty()) {
-        // An interrupted run has started it.
-        let client = client.in_namespace(copy.namespace.as_str());
-        started.push(client.call(endpoint::VolumeOperation(copy.operation_id.clone()), &[], &()).await?.value);
-    }
     for (client, request) in &restores {
         started.push(client.call(endpoint::RestoreVolume, &[], request).await.context("repeat the command once this is fixed")?.value);
     }
@@ -107,10 +114,22 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     for job in loss.jobs.iter().filter(|job| job.job_type == JobType::Service) {
         await_start(&client.in_namespace(job.namespace.as_str()), job, &loss.id).await?;
     }
-    Ok(apps(client, &loss).await?.then(View::line(format!("Node {} has replaced node {}", target.name, loss.name))))
+    let result = match loss.volumes.is_empty() && loss.stale_copies.iter().any(|copy| copy.volume.node_id == loss.id) {
+        true => format!("Node {} is replaced. Its data had left it before; floe volume status shows where that is.", loss.name),
+        false => format!("Node {} has replaced node {}", target.name, loss.name),
+    };
+    Ok(apps(client, &loss).await?.then(View::line(result)))
 }
 
 impl Loss {
+    /// The restores of the node's volumes that an interrupted run has started.
+    async fn running_restores(&self, client: &ApiClient) -> anyhow::Result<Vec<VolumeOperationDetails>> {
+        let mut all = client.in_namespace("*").call(endpoint::VolumeOperations, &[], &()).await?.value;
+        let own = || self.volumes.iter().chain(&self.stale_copies).filter(|found| found.volume.node_id == self.id);
+        all.retain(|found| found.operation_type == OperationKind::Restore.as_str() && own().any(|volume| volume.operation_id == found.id));
+        Ok(all)
+    }
+
     /// Whether a job that names a node is to name `target`. The jobs of an app whose backup cannot go there stay with the dead node, so that
     /// a run with another target still finds them.
     fn moves_to(&self, job: &Job, target: &str, misfits: &[&VolumeOverview]) -> bool {
@@ -139,8 +158,15 @@ impl Loss {
             }
         }
         known.retain(|(id, _)| nodes.iter().all(|node| node.id != *id || node.status.is_unreachable()));
+        // A machine that was reset has its name twice, and its volumes have passed to the later node.
+        let newest = nodes.iter().filter(|node| is_name && known.iter().any(|(id, _)| *id == node.id)).max_by_key(|node| node.create_index);
+        if let Some(newest) =
+            newest.filter(|newest| volumes.iter().all(|found| found.volume.node_name != dead || found.volume.node_id == newest.id))
+        {
+            known.retain(|(id, _)| *id == newest.id);
+        }
         let (id, name) = known.pop_first().with_context(|| format!("node {dead} is up: floe node drain -move-volumes loses no write"))?;
-        ensure!(known.is_empty(), "{dead:?} matches several nodes: give the ID");
+        ensure!(known.is_empty(), "{dead:?} matches several nodes: give the ID, from floe node status");
         let stale_copies = volumes.iter().filter(|found| found.moved).cloned().collect();
         volumes.retain(|found| found.volume.node_id == id && !found.moved && !(found.jobs.is_empty() && found.last_backup_time.is_never()));
         let mut displaced = everywhere.allocations(Rows::default()).await?;

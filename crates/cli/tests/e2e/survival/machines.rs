@@ -116,16 +116,18 @@ impl<'w> Machines<'w> {
     pub(super) fn power_off(&self, index: usize, others: &[Host]) {
         let Machine { host, agent, .. } = &self.all[index];
         let peers = self.all.iter().map(|machine| machine.host).filter(|peer| peer != host);
-        host.drop_from(&peers.chain(others.iter().copied()).collect::<Vec<_>>());
+        host.drop_all_from(&peers.chain(others.iter().copied()).collect::<Vec<_>>());
         self.world.power_off(*host, agent);
+        let namespaces = format!("for file in /run/{}/netns/*-*; do umount $file && rm $file; done", agent.name());
+        run(self.world.program("sh", &["-c", &namespaces]));
     }
 
     /// Cuts the machine off from the others, as a fault of the private network does. `None` ends that.
     pub(super) fn isolate(&self, index: Option<usize>) {
-        let hosts: Vec<_> = self.all.iter().map(|machine| machine.host).collect();
-        let pairs = index.into_iter().flat_map(|index| hosts.iter().map(move |other| (index, *other)));
-        let pairs: Vec<_> = pairs.map(|(index, other)| (hosts[index], other)).filter(|(own, other)| own != other).collect();
-        crate::world::hosts::partition(&hosts, &pairs);
+        for (own, machine) in self.all.iter().enumerate() {
+            let is_cut = |other: &usize| *other != own && [Some(own), Some(*other)].contains(&index);
+            machine.host.drop_all_from(&Vec::from_iter((0..self.all.len()).filter(is_cut).map(|other| self.all[other].host)));
+        }
     }
 
     /// Runs a shell line on a machine, in the directory `dir` of the world.

@@ -42,10 +42,15 @@ impl World {
         host
     }
 
-    /// Ends an agent and all other processes in its host's network at once, and removes the mounts and cgroups that a reboot would.
+    /// Ends an agent, its tasks and all other processes in its host's network at once, and removes the mounts and cgroups that a reboot would.
     pub(crate) fn power_off(&self, host: Host, agent: &Agent) {
+        let slice = format!("{}.{}.slice", self.tag(), agent.name());
+        let cgroups =
+            || Vec::from_iter(Footprint::cgroups_of(&self.markers).into_iter().filter(|path| path.iter().any(|part| *part == *slice)));
         eventually("the host's processes end", || {
-            let listed = crate::command::run(self.program("ip", &["netns", "pids", &format!("h{}", host.number)])).ok();
+            let mut listed = crate::command::run(self.program("ip", &["netns", "pids", &format!("h{}", host.number)])).ok();
+            // Bridged tasks and their shims are in networks of their own.
+            listed.extend(cgroups().iter().filter_map(|cgroup| fs::read_to_string(cgroup.join("cgroup.procs")).ok()));
             // All are stopped first, so that none records the end of another.
             for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
                 for pid in listed.lines() {
@@ -57,8 +62,7 @@ impl World {
         });
         agent.kill_if_running();
         Self::unmount_below(agent.data());
-        let slice = format!("{}.{}.slice", self.tag(), agent.name());
-        for cgroup in Footprint::cgroups_of(&self.markers).iter().rev().filter(|path| path.iter().any(|part| *part == *slice)) {
+        for cgroup in cgroups().iter().rev() {
             eventually(&format!("{} is empty", cgroup.display()), || fs::remove_dir(cgroup).ok());
         }
     }
@@ -103,8 +107,17 @@ impl Host {
 
     /// Drops incoming packets from `sources`, replacing any earlier rules on this host. Packets in the other direction still arrive.
     pub(crate) fn drop_from(self, sources: &[Host]) {
+        self.drop_at("input", sources);
+    }
+
+    /// Like [`Self::drop_from`], also for the packets to the mapped ports of its tasks.
+    pub(crate) fn drop_all_from(self, sources: &[Host]) {
+        self.drop_at("prerouting", sources);
+    }
+
+    fn drop_at(self, hook: &str, sources: &[Host]) {
         let drops: String = sources.iter().map(|host| format!("ip saddr {} drop\n", host.ip())).collect();
-        let chain = format!("chain input {{\ntype filter hook input priority 0;\n{drops}}}");
+        let chain = format!("chain input {{\ntype filter hook {hook} priority 0;\n{drops}}}");
         let rules = format!("table inet cut {{}}\ndelete table inet cut\ntable inet cut {{\n{chain}\n}}\n");
         self.run(|| {
             let mut nft = Command::new("nft").args(["-f", "-"]).stdin(Stdio::piped()).spawn().expect("run nft");

@@ -99,5 +99,14 @@ fn a_node_that_still_serves_is_replaced_forgotten_and_closed() {
         assert!(copies.lines().any(|line| ["pages", "n3", "moved"].iter().all(|word| line.contains(word))), "{copies}");
         sh("floe volume delete -namespace shop -force -node n3 pages; floe volume move -namespace shop pages n3").ok();
         eventually("the site has its data", || (visit(2).stdout == page).then_some(()));
+
+        // It dies again while its former node is still listed. The advice avoids n1, which has a stale copy now.
+        sh("floe volume backup -namespace shop pages").ok();
+        machines.power_off(2, &[]);
+        let replace = "floe node replace -with n2 n3";
+        eventually("the advice names a clean node", || sh("floe problems").stdout.contains(replace).then_some(()));
+        sh("floe volume restore -detach -yes -namespace shop -to-node n2 pages").ok();
+        sh(&format!("{replace} -yes")).ok();
+        eventually("the site has its data", || (visit(1).stdout == page).then_some(()));
     });
 }
