@@ -137,7 +137,7 @@ fn a_dump_is_restored_after_its_job_is_renamed() {
 
 #[test]
 fn a_killed_upgrade_or_copy_goes_on_with_all_data_in_one_place() {
-    check("shop dumps worker three: shop.deploy shop.reload~cli@2000 shop-qa.copy~retry@1000 shop.reload~leader@2500 shop.delete~cli@300!");
+    check("shop dumps worker three: shop.deploy shop.reload~cli@2000 shop-qa.copy~retry@1000 shop.reload~leader@2500 shop.delete~cli@300");
 }
 
 #[test]

@@ -88,7 +88,8 @@ impl<'w> Operator<'w> {
             assert!(self.cluster.copies_of_files(&subject.project) <= 1, "the site and its worker have separate files: {outcome:#?}");
             subject.rows = Some(database.insert(&format!("{}{}", subject.project.name, self.step)));
         }
-        is_accepted
+        // Whether the killed command or its repetition deletes the app depends on how far the first had come.
+        is_accepted || (action == "delete" && fault.is_some() && self.subjects[index].rows.is_none())
     }
 
     /// Deletes a stage, and backs up its running original. The stage then gets the original's file, and expects its rows.
