@@ -22,6 +22,8 @@ use tokio::time::Instant;
 
 /// How long a peer may take to start its response. It exceeds the longest wait of a blocking query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
+/// How long a revoked node may take to start its response.
+const REVOKED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Hop-by-hop headers, which are not forwarded.
 const HOP_BY_HOP: &[header::HeaderName] =
@@ -74,10 +76,17 @@ pub(super) async fn call_server(ctx: &Ctx, method: Method, path: &str) -> Result
 
 /// Forwards the request to an allocation's node. Returns `None` if [`alloc_node`] does.
 pub(super) async fn to_alloc_node(ctx: &Ctx, id: &AllocId, method: Method, path: &str) -> Result<Option<Response>, Failure> {
-    match alloc_node(&ctx.agent, id)? {
-        Some(node) => to_node(&node, ctx, method, path).await.map(Some),
-        None => Ok(None),
+    let Some(node) = alloc_node(&ctx.agent, id)? else { return Ok(None) };
+    if method == Method::GET && ctx.server()?.view().is_agent_revoked(node.id.as_str()) {
+        return read_from_revoked(&node, ctx, path).await.map(Some);
     }
+    to_node(&node, ctx, method, path).await.map(Some)
+}
+
+/// A revoked node that still runs serves its logs and files, which may be the only copies. Usually it is off for good, so the wait is short.
+async fn read_from_revoked(node: &Node, ctx: &Ctx, path: &str) -> Result<Response, Failure> {
+    let response = tokio::time::timeout(REVOKED_TIMEOUT, to_node(node, ctx, Method::GET, path)).await.ok().and_then(Result::ok);
+    response.ok_or_else(|| Failure::text(StatusCode::GONE, format!("node {} is revoked, and does not respond", node.name)))
 }
 
 /// Looks up an allocation's node. Returns `None` if it is the local node, or if this agent is a client, which cannot look it up.
@@ -88,11 +97,7 @@ pub(super) fn alloc_node(agent: &Agent, id: &AllocId) -> Result<Option<std::sync
     if agent.node.get().is_some_and(|n| n.node_id() == alloc.node_id) {
         return Ok(None);
     }
-    let node = view.node(&alloc.node_id).cloned().ok_or_else(|| Failure::not_found("node"))?;
-    if view.is_agent_revoked(node.id.as_str()) {
-        return Err(Failure::text(StatusCode::GONE, format!("node {} is revoked, so its allocations cannot be reached", node.name)));
-    }
-    Ok(Some(node))
+    view.node(&alloc.node_id).cloned().map(Some).ok_or_else(|| Failure::not_found("node"))
 }
 
 /// Sends a request with a streaming body to another node's agent. `timeout` covers only the start of the response.

@@ -294,7 +294,7 @@ impl<'a> Merger<'a> {
             Err(error) if error.downcast_ref().is_some_and(is_not_started) => return Ok(()),
             Err(error) if status(&error) == Some(410) => {
                 if self.reported.insert(source.node.clone()) {
-                    output::note(&format!("The logs on node {} are left out, because it is revoked.", source.node));
+                    output::note(&format!("The logs on node {} are left out, because it is revoked and does not respond.", source.node));
                 }
                 return Ok(());
             }

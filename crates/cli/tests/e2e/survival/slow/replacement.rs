@@ -90,6 +90,10 @@ fn a_node_that_still_serves_is_replaced_forgotten_and_closed() {
         machines.sh(2, "", "nft delete table inet rpc").ok();
         let refused = Some(7);
         eventually("the revoked node closes its ingress", || (visit(2).code == refused).then_some(()));
+        let all = machines.all[0].agent.api().get("/v1/job/web/allocations?namespace=shop");
+        let old = crate::api::id(all.as_array().unwrap().iter().find(|alloc| alloc["NodeName"] == "n3").unwrap());
+        let read = || sh(&format!("floe logs -namespace shop {old}")).stdout.contains("started").then_some(());
+        eventually("the logs of a revoked node that runs can be read", read);
 
         // The repaired machine rejoins with its old files, and takes the data back.
         machines.power_off(2, &[]);
