@@ -188,6 +188,13 @@ server {
 #   # For S3 and rest-server, these replace the two SSH files:
 #   #   environment_file has the credentials, and
 #   #   ca_file a private CA.
+#
+#   # The store for the write-ahead logs of databases with backup.archive (docs/reference/failover.md).
+#   archive {
+#     repository       = "s3:https://s3.example.com/archives" # or a directory or sftp://...
+#     password_file    = "/run/keys/archive-password"
+#     environment_file = "/run/keys/archive-credentials"
+#   }
 # }
 
 # Messages about problems, from the leader (docs/guide/monitoring.md).

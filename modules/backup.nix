@@ -10,7 +10,8 @@ let
   inherit (lib) mkOption types;
   inherit (import ./types.nix { inherit lib; }) runtimeFile;
   cfg = config.services.floe;
-  inherit (cfg) backup;
+  backup = removeAttrs cfg.backup [ "archive" ];
+  inherit (cfg.backup) archive;
   maybe =
     type: example: description:
     mkOption {
@@ -20,20 +21,51 @@ let
     };
 
   directory = "floe-backup";
-  secrets = lib.filterAttrs (_: path: path != null) {
-    password_file = backup.passwordFile;
-    environment_file = backup.environmentFile;
-    ssh_key_file = backup.sshKeyFile;
-  };
+  secretsOf =
+    store:
+    lib.filterAttrs (_: path: path != null) {
+      password_file = store.passwordFile;
+      environment_file = store.environmentFile;
+      ssh_key_file = store.sshKeyFile;
+    };
+  secrets =
+    secretsOf backup
+    // lib.mapAttrs' (key: lib.nameValuePair "archive_${key}") (secretsOf archive);
   copyOf = key: "/run/${directory}/${key}";
-  knownHosts = "floe/backup-known-hosts";
+  # The agent's settings for the repository or the archive. `prefix` is that of the store's copies.
+  settingsOf =
+    name: prefix: store:
+    builtins.mapAttrs (key: _: copyOf "${prefix}${key}") (secretsOf store)
+    // {
+      inherit (store) repository;
+      known_hosts_file = if store.hostKey == null then null else "/etc/floe/${name}-known-hosts";
+      ca_file = store.caFile;
+    };
+  knownHostsOf = store: lib.mkIf (store.hostKey != null) { text = "* ${store.hostKey}\n"; };
 
   isSet = backup.repository != null;
-  startsWith = prefix: isSet && lib.hasPrefix prefix backup.repository;
-  check = assertion: option: text: {
-    inherit assertion;
-    message = "services.floe.backup.${option}: ${text}";
-  };
+  assertionsOf =
+    at: store:
+    let
+      isSet = store.repository != null;
+      startsWith = prefix: isSet && lib.hasPrefix prefix store.repository;
+      check = assertion: option: text: {
+        inherit assertion;
+        message = "services.floe.${at}.${option}: ${text}";
+      };
+    in
+    [
+      (check (
+        builtins.any (value: value != null) (builtins.attrValues store) -> isSet
+      ) "repository" "is missing, but other backup options are set")
+      (check (isSet -> store.passwordFile != null) "passwordFile" "is missing")
+      (check (
+        startsWith "sftp:" -> store.sshKeyFile != null && store.hostKey != null
+      ) "sshKeyFile" "or hostKey is missing: an SFTP repository needs both")
+      (check (
+        startsWith "s3:" -> store.environmentFile != null
+      ) "environmentFile" "is missing: an S3 repository needs its access key")
+    ];
 in
 {
   options.services.floe = {
@@ -56,6 +88,26 @@ in
       caFile =
         maybe (types.strMatching "/.*") "/etc/ssl/my-ca.pem"
           "PEM file of the CAs that an S3 or REST server is verified with. The agent must be able to read it.";
+      archive = {
+        repository =
+          maybe (types.strMatching "(/|sftp:|s3:).+") "s3:https://s3.example.com/archives"
+            "The store for the write-ahead logs of databases with `backup.archive`: a directory, or an `sftp:` or `s3:` location. The databases' tasks get its credentials, so give it its own.";
+        passwordFile =
+          maybe runtimeFile "/run/secrets/floe-archive-password"
+            "File containing the password that encrypts the archives.";
+        environmentFile =
+          maybe runtimeFile "/run/secrets/floe-archive-credentials"
+            "File with `NAME=value` lines: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_DEFAULT_REGION`.";
+        sshKeyFile =
+          maybe runtimeFile "/run/secrets/floe-archive-ssh-key"
+            "File containing the private SSH key for an SFTP store, without a passphrase.";
+        hostKey =
+          maybe (types.strMatching "(ssh|ecdsa)-[a-z0-9-]+ [A-Za-z0-9+/=]+") "ssh-ed25519 AAAAC3NzaC1lZDI1"
+            "Public key of the SFTP server.";
+        caFile =
+          maybe (types.strMatching "/.*") "/etc/ssl/my-ca.pem"
+            "PEM file of the CAs that an S3 server is verified with.";
+      };
     };
     backupSettings = mkOption {
       type = types.attrsOf types.anything;
@@ -65,29 +117,20 @@ in
   };
 
   config = lib.mkIf cfg.enable {
-    services.floe.backupSettings = builtins.mapAttrs (key: _: copyOf key) secrets // {
-      inherit (backup) repository;
-      known_hosts_file = if backup.hostKey == null then null else "/etc/${knownHosts}";
-      ca_file = backup.caFile;
-    };
-    environment.etc.${knownHosts} = lib.mkIf (backup.hostKey != null) {
-      text = "* ${backup.hostKey}\n";
-    };
+    services.floe.backupSettings =
+      settingsOf "backup" "" backup
+      // lib.optionalAttrs (archive.repository != null) {
+        archive = settingsOf "archive" "archive_" archive;
+      };
+    environment.etc."floe/backup-known-hosts" = knownHostsOf backup;
+    environment.etc."floe/archive-known-hosts" = knownHostsOf archive;
+    systemd.tmpfiles.rules = lib.optional (
+      archive.repository != null && lib.hasPrefix "/" archive.repository
+    ) "d '${archive.repository}' 0700 root root -";
     # For reading a backup without floe.
     environment.systemPackages = lib.optional isSet pkgs.restic;
 
-    assertions = [
-      (check (
-        builtins.any (value: value != null) (builtins.attrValues backup) -> isSet
-      ) "repository" "is missing, but other backup options are set")
-      (check (isSet -> backup.passwordFile != null) "passwordFile" "is missing")
-      (check (
-        startsWith "sftp:" -> backup.sshKeyFile != null && backup.hostKey != null
-      ) "sshKeyFile" "or hostKey is missing: an SFTP repository needs both")
-      (check (
-        startsWith "s3:" -> backup.environmentFile != null
-      ) "environmentFile" "is missing: an S3 repository needs its access key")
-    ];
+    assertions = assertionsOf "backup" backup ++ assertionsOf "backup.archive" archive;
 
     systemd.services = lib.mkIf (secrets != { }) {
       floe-backup-secrets = import ./secret-copies.nix { inherit config lib; } {

@@ -22,6 +22,7 @@ let
   paths = pathsIn [
     volumes
     cfg.backup.repository
+    cfg.backup.archive.repository
     cfg.snapshots.directory
   ];
 

@@ -216,6 +216,7 @@ let
     if cluster.backup == null then
       {
         options = { };
+        archiveOptions = { };
         secrets = { };
       }
     else
@@ -277,7 +278,9 @@ let
         {
           server.enable = host.isServer;
           client.enable = host.isClient;
-          backup = builtins.mapAttrs (_: lib.mkDefault) (backupOf host).options;
+          backup = builtins.mapAttrs (_: lib.mkDefault) (backupOf host).options // {
+            archive = builtins.mapAttrs (_: lib.mkDefault) (backupOf host).archiveOptions;
+          };
         }
         (lib.mkIf (count > 1 || !host.isServer) { joinTokenFile = lib.mkDefault cluster.joinTokenFile; })
         (lib.mkIf host.isServer {

@@ -269,6 +269,11 @@ let
     "backup-ssh-key"
     "backup-credentials"
     "backup-client-credentials"
+  ]
+  ++ builtins.filter (_: givenArchive != null) [
+    "archive-password"
+    "archive-ssh-key"
+    "archive-credentials"
   ];
   isSecretName = value: isString value && isName value && !(elem value ownSecrets);
   secretRule =
@@ -425,6 +430,7 @@ let
     clientCredentials = rule isBool "true or false";
     hostKey = rule (matches "(ssh|ecdsa)-[a-z0-9-]+ [A-Za-z0-9+/=]+") "the SFTP server's public key: ${scanHostKey}";
     caFile = rule (matches "/.*") "an absolute path on the hosts, as a string";
+    archive = rule isAttrs "a set, such as { repository = \"s3:https://HOST/BUCKET\"; }";
   };
   scanHostKey = "ssh-keyscan -t ed25519 -p PORT HOST | cut -d' ' -f2-";
   givenBackup = givenCluster.backup or null;
@@ -441,6 +447,7 @@ let
       [ "cluster.backup: must be a set, such as { repository = \"s3:https://HOST/BUCKET\"; }" ]
     else
       ruleErrors "cluster.backup" backupRules givenBackup
+      ++ archiveErrors
       ++ when (!(givenBackup ? repository)) "cluster.backup.repository: is missing"
       ++ when (
         anyRepository "sftp:.*" && !(givenBackup ? hostKey)
@@ -458,6 +465,33 @@ let
         when
           (matches "/.*" repositories.server && builtins.any (name: hosts.${name}.role == "server") names)
           "cluster.backup.repository: a server-only host runs as the user floe, and cannot read what clients write to a directory; use sftp:, s3: or rest:";
+  givenArchive = if isAttrs (givenBackup.archive or null) then givenBackup.archive else null;
+  archiveIs = pattern: matches pattern (givenArchive.repository or null);
+  archiveErrors =
+    if givenArchive == null then
+      [ ]
+    else
+      ruleErrors "cluster.backup.archive" {
+        inherit (backupRules) repository hostKey caFile;
+      } givenArchive
+      ++ when (!(givenArchive ? repository)) "cluster.backup.archive.repository: is missing"
+      ++ when (archiveIs "(rest:|s3:http://).*") "cluster.backup.archive.repository: pgBackRest needs a directory, sftp: or s3: with HTTPS"
+      ++ when (
+        archiveIs "sftp:.*" != givenArchive ? hostKey
+      ) "cluster.backup.archive.hostKey: is needed for an sftp: store, and only for that: ${scanHostKey}"
+      ++ when (
+        !(archiveIs "s3:.*") && givenArchive ? caFile
+      ) "cluster.backup.archive.caFile: is for an s3: store; remove it";
+  # The archive has secrets of its own, because the tasks of databases get them.
+  archiveSecretNames =
+    if givenArchive == null then
+      { }
+    else
+      {
+        passwordFile = "archive-password";
+      }
+      // (if archiveIs "sftp:.*" then { sshKeyFile = "archive-ssh-key"; } else { })
+      // (if archiveIs "s3:.*" then { environmentFile = "archive-credentials"; } else { });
   # The names of the secrets that an agent needs, by option of services.floe.backup.
   backupSecretNames =
     kind:
@@ -482,11 +516,16 @@ let
       hostKey = if matches "sftp:.*" repository then givenBackup.hostKey else null;
       caFile = if matches "(s3|rest):.*" repository then givenBackup.caFile or null else null;
     };
+    archiveOptions =
+      if givenArchive == null then
+        { }
+      else
+        givenArchive // builtins.mapAttrs (_: backupPath) archiveSecretNames;
     secrets = builtins.listToAttrs (
       map (name: {
         inherit name;
         value = backupPath name;
-      }) (builtins.attrValues (backupSecretNames kind))
+      }) (builtins.attrValues (backupSecretNames kind) ++ builtins.attrValues archiveSecretNames)
     );
   };
   backup = if givenBackup == null then null else builtins.mapAttrs backupOf repositories;

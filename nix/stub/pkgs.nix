@@ -238,6 +238,7 @@ let
     "nixfmt"
     "nixfmt-tree"
     "nodejs"
+    "patroni"
     "pkg-config"
     "postgresql"
     "installShellFiles"

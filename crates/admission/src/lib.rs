@@ -14,6 +14,7 @@ mod cron;
 mod default_disk;
 mod dependencies;
 mod docker_engine;
+mod failover;
 mod group_defaults;
 mod host_mode;
 mod ingress;

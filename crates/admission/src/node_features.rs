@@ -72,6 +72,11 @@ impl Feature<'_> {
                 "Consul".to_owned(),
                 "add a consul block to a node's configuration, or keep the values in variables (floe var put) and read them with nomadVar",
             ),
+            Self::Attribute(floe_model::failover::ARCHIVE_ATTRIBUTE) => (
+                "a store for archives".to_owned(),
+                "add a backup.archive block to the nodes' configuration, or backups.archive to the inventory",
+            ),
+            Self::Attribute(floe_model::failover::FAILOVER_ATTRIBUTE) => ("role checks".to_owned(), "upgrade the nodes"),
             Self::Attribute(name) => {
                 (format!("the attribute {name:?}"), "change the constraint; floe node status -verbose lists attributes")
             }

@@ -55,6 +55,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (SUBMIT, Stage::Both(check_signing)),
     (SUBMIT, Stage::Both(check_stage)),
     (SUBMIT, Stage::Both(|job, cluster| Ok(backups::check(job, cluster.state.cluster_version(), cluster.now).map(|()| Vec::new())?))),
+    (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(crate::failover::check(job, cluster)?))),
     // A plan may come before the upload.
     (&[Plan], Stage::Both(|job, cluster| Ok(uploads::pin(job, cluster.state)?))),
     (

@@ -213,6 +213,7 @@ impl AgentConfig {
             bail!("client.servers is missing: set the RPC address (host:port) of one or more servers");
         }
         backup::repository(&file.backup, std::path::Path::new("/"))?;
+        backup::archive(&file.backup)?;
         let data_dir = data_dir(args, &file)?;
         let bind = machine.address("bind address", &flag_or_file(&args.bind, &file.bind_addr, "127.0.0.1"))?;
         // The advertised address may be a host name, and may have a different port.
@@ -345,6 +346,11 @@ impl AgentConfig {
             server_stabilization_time: block.server_stabilization_time.unwrap_or(default.server_stabilization_time),
             dead_after: block.dead_server_timeout.unwrap_or(default.dead_after),
         }
+    }
+
+    /// The store of archives, if one is configured. Its settings were validated when they were loaded.
+    pub(crate) fn archive_store(&self) -> Option<floe_client::ArchiveStore> {
+        backup::archive(&self.file.backup).ok().flatten()
     }
 
     /// The restic repository, if one is configured. Its settings were validated when they were loaded.

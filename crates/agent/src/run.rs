@@ -608,6 +608,7 @@ fn reloadable_config(config: &AgentConfig, data_dir: &std::path::Path) -> Reload
         meta: client.meta.clone(),
         host_volumes: config.host_volumes.clone(),
         backup: config.backup_repository(data_dir),
+        archive: config.archive_store(),
         gc_max_allocs: client.gc_max_allocs.and_then(|max| usize::try_from(max).ok()).unwrap_or(0),
         log_forwarders: config.log_forwarders.clone(),
     }
@@ -615,7 +616,7 @@ fn reloadable_config(config: &AgentConfig, data_dir: &std::path::Path) -> Reload
 
 fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<TaskConnection>) -> ClientConfig {
     let config = shared.config;
-    let ReloadableConfig { node_class, meta, host_volumes, backup, gc_max_allocs, log_forwarders } =
+    let ReloadableConfig { node_class, meta, host_volumes, backup, archive, gc_max_allocs, log_forwarders } =
         reloadable_config(config, shared.data_dir.path());
     let client = &config.file.client;
     let or_default = |t: &str, default: &str| if t.is_empty() { default.to_owned() } else { t.to_owned() };
@@ -657,6 +658,7 @@ fn client_config(shared: &Shared<'_>, servers: Servers, task_api: mpsc::Sender<T
         artifacts: config.artifacts.clone(),
         host_volumes,
         backup,
+        archive,
         log_forwarders,
         stores: config.stores.clone(),
         vault_login: config.vault_login.clone(),

@@ -91,6 +91,9 @@ wire! {
         "Wanted" wanted: u64,
         /// It also tells a job that is starting from one that is down, and gives the reason.
         "Verdict" verdict: floe_model::health::Verdict,
+        /// Its groups with roles or an archive.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Replicated" replicated: Vec<floe_model::managed_database::ReplicatedGroup>,
     }
 
     /// A volume that a job of the app has written.

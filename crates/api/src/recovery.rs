@@ -55,6 +55,9 @@ wire! {
         "TargetNodeID" target_node_id: NodeId,
         /// A restore of it that is still running.
         "OperationID" operation_id: String,
+        /// Whether it is a database with an archive, which has later commits than its backup.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "HasArchive" has_archive: bool,
     }
 
     /// A node that a recovery has made ineligible.

@@ -30,6 +30,7 @@
 //! | [`CATALOG`] | [`WatchCatalog`] | a stream of frames, each [`CatalogFrame`](floe_model::service::feed::CatalogFrame) |
 //! | [`CATALOG_APPLIED`] | [`CatalogApplied`] | empty |
 //! | [`WITHDRAWN`] | [`AwaitWithdrawal`] | a boolean |
+//! | [`DATABASE`] | [`DatabaseCall`] | [`DatabaseReply`] |
 //! | [`PREDECESSOR`] | [`AskPredecessor`] | a description of the allocation to wait for, or nil |
 //! | [`INGRESS`] | [`SyncIngress`] | [`IngressState`] |
 //! | [`CONNECT`] + allocation and service, from any member | a stream of bytes | a stream of bytes |
@@ -43,6 +44,7 @@
 mod catalog;
 mod connect;
 mod csi;
+mod databases;
 mod enroll;
 mod identity;
 mod ingress;
@@ -57,6 +59,7 @@ use bytes::{Buf, Bytes, BytesMut};
 pub use catalog::{AwaitWithdrawal, CATALOG, CATALOG_APPLIED, CatalogApplied, WITHDRAWAL_WAIT_MS, WITHDRAWN, WatchCatalog};
 pub use connect::{CONNECT, MAY_CONNECT, MayConnect, PROXY};
 pub use csi::{AskCsi, CSI, ClaimRequest, CsiAnswer, CsiCall, CsiClaim, CsiError, CsiOperation, CsiReply};
+pub use databases::{DATABASE, DatabaseCall, DatabaseReply, DatabaseRequest, MAX_DATABASE_WAIT_MS};
 pub use enroll::{ENROLL, Enroll};
 use floe_model::{AllocId, Allocation, HostVolume, Job, Node, NodeId, alloc::AllocUpdate};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};

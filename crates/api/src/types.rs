@@ -6,6 +6,7 @@ mod auth;
 mod batch;
 pub mod consul;
 mod csi;
+mod failover;
 mod identity;
 mod node;
 mod operator;
@@ -24,6 +25,7 @@ pub use auth::{
 };
 pub use batch::{JobDispatchRequest, JobDispatchResponse, PeriodicStatus, SchedulerConfigResponse, SchedulerUpdateResponse};
 pub use csi::{CsiPlugin, CsiSnapshots, CsiVolumeDetails, CsiVolumeStatus, CsiVolumes};
+pub use failover::{FailoverAction, FailoverRequest};
 pub use identity::{JsonWebKey, JsonWebKeySet, OidcDiscovery};
 pub use node::NodeDetails;
 pub use operator::{AutopilotConfig, MonitorFrame, Worker, WorkerConfig, Workers};

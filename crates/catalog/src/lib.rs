@@ -17,6 +17,7 @@ pub mod dns;
 pub mod ingress;
 mod name;
 pub mod peers;
+pub mod primaries;
 mod table;
 #[cfg(test)]
 mod tests;

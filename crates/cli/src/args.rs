@@ -12,6 +12,7 @@ pub(crate) mod deploy;
 mod doctor;
 pub(crate) mod events;
 mod exec;
+pub(crate) mod failover;
 mod fs;
 pub(crate) mod help;
 pub(crate) mod image;
@@ -236,6 +237,9 @@ pub(crate) enum Command {
     Check(inspect::CheckArgs),
     /// Follow an agent's log
     Monitor(inspect::MonitorArgs),
+    /// Show and change the roles of a replicated database
+    #[command(subcommand)]
+    Failover(failover::FailoverCommand),
     /// Manage volumes, and back up, restore and move their data
     Volume {
         #[command(subcommand)]

@@ -76,6 +76,8 @@ pub struct ClientConfig {
     pub host_volume_plugin_dir: Option<PathBuf>,
     /// The repository for backups of volumes.
     pub backup: Option<floe_restic::Repository>,
+    /// The store of databases' archives.
+    pub archive: Option<crate::ArchiveStore>,
     /// Container image settings.
     pub images: ImageSettings,
     /// Whether Nix packages from other nodes are accepted without a signature by a trusted key.
@@ -143,6 +145,8 @@ pub struct ReloadableConfig {
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// See [`ClientConfig::backup`].
     pub backup: Option<floe_restic::Repository>,
+    /// See [`ClientConfig::archive`].
+    pub archive: Option<crate::ArchiveStore>,
     /// See [`ClientConfig::gc_max_allocs`].
     pub gc_max_allocs: usize,
     /// See [`ClientConfig::log_forwarders`].

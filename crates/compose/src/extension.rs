@@ -13,7 +13,7 @@ use floe_model::backup_policy::Database;
 use std::collections::BTreeMap;
 
 pub(crate) const KEY: &str = "x-floe";
-pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth, backup or skip";
+pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth, backup, failover or skip";
 
 #[derive(Default)]
 pub(crate) struct Extension {
@@ -96,6 +96,9 @@ pub(crate) fn backup(node: Node, volumes: &BTreeMap<String, Origin>) -> Result<O
     for key in ["schedule", "time_zone", "keep", "timeout", "task", "database", "drill"] {
         fields.string(key)?.into_iter().for_each(|value| block.set(key, string(&value)));
     }
+    if fields.flag("archive")? {
+        block.set("archive", true);
+    }
     if let Some(name) = fields.string("dump_volume")? {
         block.set("dump_volume", string(name_on_node(&name, volumes)));
     }
@@ -113,5 +116,5 @@ pub(crate) fn backup(node: Node, volumes: &BTreeMap<String, Origin>) -> Result<O
         }
         block.set(key, list(words));
     }
-    fields.finish("schedule, time_zone, keep, keep_*, consistency, database, dump, load, dump_volume, check, drill, before, after, timeout or task").map(|()| Some(block))
+    fields.finish("schedule, time_zone, keep, keep_*, consistency, database, archive, dump, load, dump_volume, check, drill, before, after, timeout or task").map(|()| Some(block))
 }

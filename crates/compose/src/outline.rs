@@ -25,6 +25,8 @@ pub(crate) struct Outline {
     pub(crate) build_context: Option<String>,
     /// Whether it runs to completion, as a batch job.
     pub(crate) is_one_shot: bool,
+    /// Whether its instances are the members of a replicated database.
+    pub(crate) has_failover: bool,
     /// Whether it publishes a port, or uses the node's devices or namespaces.
     uses_node: bool,
     /// Its host names in each of its networks.
@@ -115,8 +117,10 @@ pub(crate) fn outlines(project: &Project<'_>, services: &mut [Keys], left_out: &
 
 impl Outline {
     fn take(project: &Project<'_>, keys: &mut Keys, out: &mut Conversion) -> Result<Self, Error> {
-        let Keys { name, fields, deploy, .. } = keys;
-        let count = deploy.parse("replicas", Node::number)?.or(fields.parse("scale", Node::number)?).unwrap_or(1);
+        let Keys { name, fields, deploy, extension, .. } = keys;
+        let failover = extension.take("failover");
+        let count = deploy.parse("replicas", Node::number)?.or(fields.parse("scale", Node::number)?);
+        let count = count.unwrap_or(if failover.is_some() { floe_model::failover::MIN_MEMBERS } else { 1 });
         let mut outline = Self { task: task_name(name), group: task_name(name), count, ..Self::default() };
         let image = fields.string("image")?;
         let is_same = |build: &Build| {
@@ -136,7 +140,31 @@ impl Outline {
         outline.is_one_shot = !project.input.options.job_per_service
             && !serves
             && matches!(fields.clone().string("restart")?.as_deref(), Some("no" | "false"));
+        failover.map_or(Ok(()), |node| outline.replicate(project, &node))?;
         Ok(outline)
+    }
+
+    /// Applies `x-floe.failover`. The members run on different nodes, so they must need nothing of the project's.
+    fn replicate(&mut self, project: &Project<'_>, node: &Node) -> Result<(), Error> {
+        if node.str()? != "postgres" {
+            return Err(node.error("expected postgres"));
+        }
+        if !(project.extension.spread && project.input.options.job_per_service) {
+            return Err(node.error("the members run on different nodes; set x-floe.spread: true in the project, and use floe deploy"));
+        }
+        if self.uses_node {
+            return Err(node.error("the primary changes its node; remove ports and what else uses the node, and reach it with floe proxy"));
+        }
+        let is_pinned = |mount: &&Mount| match mount.origin {
+            Origin::Project(_) => !mount.is_read_only,
+            Origin::Volume(_) | Origin::Tmpfs { .. } => false,
+            _ => true,
+        };
+        if let Some(mount) = self.mounts.iter().find(is_pinned) {
+            return Err(Error::new(&mount.path, "with x-floe.failover, keep the data in a named volume, and mount project files with :ro"));
+        }
+        self.has_failover = true;
+        Ok(())
     }
 
     /// Adds the image's volumes, and names the anonymous ones, because Compose keeps them when it recreates a container.
@@ -205,6 +233,7 @@ impl Outline {
     /// which is as good while no service writes them. The other projects in an external network resolve only their node's names.
     pub(crate) fn needs_project_node(&self, project: &Project<'_>) -> bool {
         let has_data = |mount: &Mount| match &mount.origin {
+            Origin::Volume(_) if self.has_failover => false,
             Origin::Tmpfs { .. } => false,
             Origin::Project(path) => project.overlapping(path).any(|(_, other)| !other.is_read_only),
             _ => true,

@@ -83,6 +83,9 @@ pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<
     if !outline.is_one_shot {
         block.push(lifecycle::with_update_defaults(project.input, group.update, group.order, group.start_period));
     }
+    if outline.has_failover {
+        block.push(Block::new("failover").with("database", string("postgres")).with("task", string(&outline.task)));
+    }
     let default = project.extension.backup.clone().filter(|_| group.writes_volumes && !outline.is_one_shot);
     group
         .backup
@@ -105,6 +108,9 @@ fn task(project: &Project<'_>, (outline, keys): Member<'_>, group: &mut Group, o
         return Err(earlier.error(format!("it covers the service {name} too, which shares the network; remove one of the two")));
     }
     extension.finish(extension::SERVICE_KEYS)?;
+    if outline.has_failover && outline.task != outline.group {
+        return Err(Error::new(&fields.path, "a service with x-floe.failover needs its own network; remove network_mode"));
+    }
     let of_task = if outline.task == outline.group { String::new() } else { format!("/{}", outline.task) };
     let mut service = Service {
         project,

@@ -135,7 +135,7 @@ fn the_stacks_convert_as_recorded() {
 
 #[test]
 fn rarer_keys_convert_as_recorded() {
-    for name in ["builds", "keys", "refused"] {
+    for name in ["builds", "failover", "keys", "refused"] {
         check("tests/projects", name);
     }
 }

@@ -4,6 +4,7 @@
 //! | allocation | leaves the node |
 //! |---|---|
 //! | service | as many at a time as the group's `migrate` block allows, across all nodes; the next ones once the replacements are healthy |
+//! | with a role | one at a time, while all others are caught up; a primary last, and that of Patroni after it has handed over |
 //! | batch | when it finishes, or at the drain deadline |
 //! | system | when no other allocations remain, or at the deadline; never if the drain ignores system jobs |
 //! | CSI node plugin | only after its volumes are detached from the node, even past the deadline |
@@ -81,6 +82,9 @@ fn is_marked_for_migration(alloc: &Allocation) -> bool {
 fn next_migrations(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Vec<AllocId> {
     let Some(job) = view.job(key).filter(|job| !job.stop) else { return Vec::new() };
     let Some(group) = job.group(name) else { return Vec::new() };
+    if group.has_roles() {
+        return next_member(view, key, name).into_iter().collect();
+    }
     let migrate = group.migrate.clone().unwrap_or_else(default_migrate);
     let parallel = migrate.max_parallel.and_then(|n| usize::try_from(n).ok()).unwrap_or(1);
     let healthy_deadline = migrate.healthy_deadline.unwrap_or_default();
@@ -104,6 +108,16 @@ fn next_migrations(view: &State, key: &JobKey, name: &str, now: Timestamp) -> Ve
         }
     }
     selected
+}
+
+/// The instance with a role that may leave its draining node now. Standbys go before the primary.
+fn next_member(view: &State, key: &JobKey, group: &str) -> Option<AllocId> {
+    let mut leaving = view.live_members(key, group);
+    if leaving.iter().any(|alloc| is_marked_for_migration(alloc)) {
+        return None;
+    }
+    leaving.retain(|alloc| view.node(&alloc.node_id).is_some_and(|node| node.drain));
+    leaving.into_iter().max_by_key(|alloc| view.role_of(alloc)).filter(|alloc| view.may_stop_member(alloc)).map(|alloc| alloc.id.clone())
 }
 
 fn desired_count(group: &TaskGroup) -> usize {

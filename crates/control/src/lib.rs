@@ -45,6 +45,7 @@ pub mod child_queue;
 mod children_tests;
 pub mod clock;
 pub mod cron;
+pub mod databases;
 pub mod deadline;
 pub mod declarations;
 pub mod declared_objects;

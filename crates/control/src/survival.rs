@@ -1,6 +1,7 @@
 //! Answers "what if this machine dies?" by running the real scheduler on the state without it.
 
 use crate::{
+    databases::patroni::LEASE_SECONDS,
     floating_ip::{GRACE, Health},
     heartbeat::Timing,
     spread, what_if,
@@ -9,12 +10,16 @@ use floe_model::{
     Allocation, Job, JobId, JobKey, JobType, Nanos, NodeId, NodeStatus, TaskGroup, Timestamp,
     data_volume::DataVolume,
     health::Asker,
+    role::MemberRole,
     service::ingress::claimed_hostnames,
     stage::written_volumes,
     survival::{Effect, MachineLoss, Outage, SPREAD_KEY, SiteLoss, VolumeLoss},
 };
 use floe_state::{Command, State, command::NodeStatusUpdate};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// What the state does not say about the cluster.
 #[derive(Clone, Debug, Default)]
@@ -142,6 +147,9 @@ impl Case<'_> {
         let is_live = |alloc: &Allocation| alloc.task_group == group.name && !alloc.is_terminal();
         let (lost, others): (Vec<_>, Vec<_>) =
             self.before.allocs_of_job(&key).filter(|alloc| is_live(alloc)).partition(|alloc| alloc.node_id == *self.node);
+        if let Some(effect) = self.failover(job, group, &lost, &others) {
+            return Some(effect);
+        }
         if lost.is_empty() || others.iter().any(|alloc| Asker::Traffic.accepts(alloc.assess().condition)) {
             return None;
         }
@@ -174,6 +182,23 @@ impl Case<'_> {
         })
     }
 
+    /// What the loss of a primary costs, and that of a replicated database's last standby.
+    fn failover(&self, job: &Job, group: &TaskGroup, lost: &[&Arc<Allocation>], others: &[&Arc<Allocation>]) -> Option<Effect> {
+        let role = self.before.role_of(lost.first()?).filter(|_| group.is_replicated_database())?;
+        let (id, ready) = (&job.id, others.iter().filter(|other| self.before.role_of(other) != Some(MemberRole::Behind)).count());
+        Some(match role {
+            _ if ready < 2 => {
+                let cause = format!("job {id:?} would have too few members that are caught up");
+                Effect::new(Outage::Indefinite, 0, cause, "bring back the member that floe failover status lists as behind")
+            }
+            _ if self.loses_quorum => {
+                Effect::new(Outage::Indefinite, 0, format!("job {id:?} needs the servers to elect its primary"), ADD_SERVERS)
+            }
+            MemberRole::Primary => Effect::new(Outage::Failover, LEASE_SECONDS + 10, format!("job {id:?} has its primary there"), ""),
+            _ => return None,
+        })
+    }
+
     fn way_apart(&self, job: &Job, group: &TaskGroup) -> String {
         match spread::movable(self.before, job, group, self.now) {
             _ if group.count() < 2 => format!("give group {:?} count = 2", group.name),
@@ -191,6 +216,9 @@ impl Case<'_> {
     fn volumes(&self) -> Vec<VolumeLoss> {
         let mut found = Vec::new();
         for known in self.before.known_volumes().into_iter().filter(|known| known.volume.node_id == *self.node && !known.is_stale()) {
+            if !self.before.database_copies(&known.volume).is_empty() {
+                continue;
+            }
             let writers = known.users.iter().filter(|user| user.writes && !user.alloc_id.is_empty());
             let mut loss = VolumeLoss::default();
             loss.job_ids = writers.map(|user| user.job.id.clone()).collect::<BTreeSet<_>>().into_iter().collect();

@@ -66,6 +66,8 @@ pub struct RunningCluster {
     pub servers: Vec<Server>,
     /// The client nodes.
     pub nodes: Vec<Node>,
+    /// The IDs of the nodes that run the primary of a replicated service.
+    pub primaries: std::collections::BTreeSet<String>,
 }
 
 /// A running cluster's links to other regions.

@@ -78,6 +78,9 @@ wire! {
         /// When drills run: a cron expression, or `manual`.
         #[serde(skip_serializing_if = "String::is_empty")]
         "Drill" drill: String,
+        /// Whether the write-ahead log is archived, so that any time can be restored.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Archive" archive: bool,
     }
 }
 

@@ -101,6 +101,7 @@ behaviours! {
         "After a job is renamed, the old job's `backup` block with `schedule = \"manual\"` still applies, so dumps fail until that job is purged.";
     DataSteps "data-steps": Format since 17 =>
         "The CLI carries out `deploy -upgrade`, `deploy -from` and deletions, so they end when it is killed, and each job places its volumes alone.";
+    Failover "failover": Format since 17 => "Checks have no `role`, groups have no `failover` block, and there are no archives.";
     StageTokens "stage-tokens": Format since 17 =>
         "An app's token reaches every namespace whose name starts with `APP--`, and there are no tokens for previews.";
 

@@ -102,6 +102,7 @@ fn fill_group_defaults(group: &mut TaskGroup, inherited: &JobDefaults<'_>) {
         backup.canonicalize(&main_tasks);
     }
     crate::data_directory::fill_dump_volume(group);
+    crate::failover::expand(group);
     crate::disconnect::upgrade_legacy_fields(group);
     group.disconnect.iter_mut().for_each(block::disconnect);
     fill_disk_defaults(group.ephemeral_disk.get_or_insert_default());

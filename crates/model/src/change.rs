@@ -91,6 +91,8 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         migrate: _,
         depends_on: _,
         backup: _,
+        // Its preset is compared below.
+        failover: _,
         shutdown_delay: _,
         max_run_duration: _,
         stop_after_client_disconnect: _,
@@ -103,6 +105,8 @@ fn group_change(old: &TaskGroup, new: &TaskGroup) -> Option<String> {
         ("network", same_networks),
         ("ephemeral_disk", ephemeral_disk.as_ref().map(disk_layout) == new.ephemeral_disk.as_ref().map(disk_layout)),
         ("volume", *volumes == new.volumes),
+        ("failover", old.is_replicated_database() == new.is_replicated_database()),
+        ("archive", old.has_archive() == new.has_archive()),
         ("task defaults", *nomad_defaults == new.nomad_defaults),
         ("connect", same_connect(services, &new.services) && public_labels(old) == public_labels(new)),
         ("consul", same_consul(consul.as_ref(), new.consul.as_ref())),

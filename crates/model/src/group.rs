@@ -45,6 +45,8 @@ wire! {
         "DependsOn" depends_on: Vec<crate::dependency::Dependency>,
         #[serde(skip_serializing_if = "Option::is_none")]
         "Backup" backup: Option<crate::backup_policy::BackupPolicy>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Failover" failover: Option<crate::failover::Failover>,
         /// floe extension, set at submission: the group was first registered with the task defaults of Nomad and Docker.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "NomadDefaults" nomad_defaults: bool,

@@ -9,6 +9,7 @@ use crate::{
     container::compose::has_finished,
     group::HealthCheck,
     phrase::Phrase,
+    role::{MemberRole, health_checks},
     service::{CheckState, CheckStates, CheckStatus, ServiceValues},
 };
 use std::collections::BTreeMap;
@@ -148,6 +149,9 @@ impl<'a> Instance<'a> {
             (AllocClientStatus::Running, ..) if has_crashed && self.deployment.is_some_and(|healthy| healthy != Some(true)) => {
                 (Condition::Unsteady, "it has crashed, and has not been healthy yet".to_owned())
             }
+            (AllocClientStatus::Running, ..) if MemberRole::of(self.checks) == Some(MemberRole::Standby) => {
+                (Condition::Standby, String::new())
+            }
             (AllocClientStatus::Running, ..) => (Condition::Serving, String::new()),
             (status, ..) => (Condition::Ended, format!("it is {status}")),
         };
@@ -156,7 +160,7 @@ impl<'a> Instance<'a> {
             Some(healthy) => healthy.is_none(),
             None => condition >= Condition::TaskDown || check.is_some_and(|(.., check)| check.output.is_empty()),
         };
-        let is_starting = is_unjudged && !has_crashed && !matches!(condition, Condition::Serving | Condition::Ended);
+        let is_starting = is_unjudged && !has_crashed && !matches!(condition, Condition::Serving | Condition::Standby | Condition::Ended);
         Assessment { condition, is_starting, reason, check: check.filter(|(own, ..)| *own == condition).map(|(_, id, _)| id.clone()) }
     }
 
@@ -179,11 +183,12 @@ impl<'a> Instance<'a> {
     }
 
     fn worst_check(&self) -> Option<(Condition, &'a String, &'a CheckState)> {
-        let mut failing = self.checks.iter().filter(|(_, check)| check.status != CheckStatus::Passing).peekable();
+        let mut failing = health_checks(self.checks).filter(|(_, check)| check.status != CheckStatus::Passing).peekable();
         failing.peek()?;
         let required = self.spec.map(|(group, values)| required_checks(group, values));
         let judge = |(id, check): (&'a String, &'a CheckState)| {
-            let is_tolerated = required.as_ref().is_some_and(|all| !all.iter().any(|(own, worst)| own == id && check.status < *worst));
+            let is_tolerated = check.role.is_none()
+                && required.as_ref().is_some_and(|all| !all.iter().any(|(own, worst)| own == id && check.status < *worst));
             let condition = match (check.status, is_tolerated) {
                 (CheckStatus::Critical, false) => Condition::Failing,
                 (CheckStatus::Critical, true) => Condition::Tolerated,
@@ -206,7 +211,7 @@ impl Allocation {
     }
 }
 
-/// The ID and the worst acceptable status of each check that counts towards a group's health.
+/// The ID and the worst acceptable status of each check without a role that counts towards a group's health.
 pub(crate) fn required_checks(group: &TaskGroup, values: &ServiceValues) -> Vec<(String, CheckStatus)> {
     if group.update.as_ref().and_then(|update| update.health_check).is_some_and(|kind| kind != HealthCheck::Checks) {
         return Vec::new();
@@ -219,7 +224,9 @@ pub(crate) fn required_checks(group: &TaskGroup, values: &ServiceValues) -> Vec<
         for mut service in services.iter().cloned() {
             let values = values.get(task);
             service.interpolate(|field| values.and_then(|values| values.get(field)).map_or(field, String::as_str).to_owned());
-            for (position, check) in service.checks.iter().enumerate().filter(|(_, check)| check.on_update != "ignore") {
+            for (position, check) in
+                service.checks.iter().enumerate().filter(|(_, check)| check.on_update != "ignore" && check.role.is_none())
+            {
                 let worst = if check.on_update == "ignore_warnings" { CheckStatus::Warning } else { CheckStatus::Passing };
                 required.push((service.check_id(owner, position), worst));
             }

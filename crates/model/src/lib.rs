@@ -32,6 +32,9 @@
 
 #[macro_use]
 mod macros;
+pub mod failover;
+pub mod managed_database;
+pub mod role;
 
 pub mod acl;
 pub mod alloc;

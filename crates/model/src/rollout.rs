@@ -9,6 +9,7 @@ use crate::{
     data_volume::is_shared_mount,
     deployment::DeploymentState,
     group::{HealthCheck, UpdateStrategy},
+    role::MemberRole,
     service::{CheckStatus, Service},
     validate::runs_images,
 };
@@ -61,6 +62,7 @@ impl TaskGroup {
                 "a single-node volume",
             ),
             (self.tasks.iter().any(|task| task.is_csi_node_plugin()), "a CSI node plugin"),
+            (self.has_roles(), "a role check"),
             (self.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky == Some(true)), "a sticky disk"),
             (is_fenced, "a disconnect block that prevents a second instance"),
         ];
@@ -178,7 +180,8 @@ impl Allocation {
     /// The result of each check that counts towards health; `None` for a check that the client has not reported.
     fn health_check_results(&self, group: &TaskGroup) -> Vec<Option<bool>> {
         let passes = |(id, worst): (String, CheckStatus)| self.checks.get(&id).map(|state| state.status >= worst);
-        crate::health::required_checks(group, &self.service_values).into_iter().map(passes).collect()
+        let has_role = group.has_roles().then(|| MemberRole::of(&self.checks).map(|role| role != MemberRole::Behind));
+        crate::health::required_checks(group, &self.service_values).into_iter().map(passes).chain(has_role).collect()
     }
 
     /// Whether only an operator sets the allocation's health.

@@ -30,6 +30,9 @@ wire! {
         /// Whether its program is not started.
         "Idle" is_idle: bool,
         "Volumes" volumes: Vec<ScratchVolume>,
+        /// What the task recovers from an archive, in place of running its program.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Archive" archive: Option<crate::managed_database::ArchivePoint>,
     }
 
     /// A directory in the place of a volume.

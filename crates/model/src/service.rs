@@ -91,6 +91,9 @@ wire! {
         "FailuresBeforeWarning" failures_before_warning: i64,
         "Body" body: String,
         "OnUpdate" on_update: String,
+        /// floe extension: the check passes in this role, and its failure in another one is no fault.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        "Role" role: Option<crate::role::CheckRole>,
     }
 
     /// A registered instance of a service.

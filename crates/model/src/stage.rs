@@ -71,6 +71,7 @@ pub fn apply_to_app(app: Option<&str>, stage: &str, jobs: &mut [&mut Job]) -> Re
         obstacle(stage, job).map_or(Ok(()), |reason| Err(format!("job {:?} cannot be staged: {reason}", job.id)))?;
         job.namespace = namespace.as_str().into();
         for group in &mut job.task_groups {
+            crate::failover::reduce_to_one(group);
             for volume in group.volumes.values_mut().filter(|volume| volume.volume_type == HOST_VOLUME && written.contains(&volume.source))
             {
                 volume.source.insert_str(0, &volume_prefix(&namespace));

@@ -159,6 +159,9 @@ wire! {
         /// The restore whose replaced data this one brings back.
         #[serde(skip_serializing_if = "String::is_empty")]
         "Undoes" undoes: String,
+        /// What a restore or drill takes from an archive, in place of a snapshot.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Archive" archive: Option<crate::managed_database::ArchivePoint>,
         "EndTime" end_time: Timestamp,
         "CreateIndex" create_index: u64,
         "ModifyIndex" modify_index: u64,
@@ -237,6 +240,9 @@ wire! {
         "LastSuccess" last_success: Timestamp,
         /// How long that drill took.
         "Duration" duration: crate::Nanos,
+        /// When the latest drill of the archive ended.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "ArchiveAttempt" archive_attempt: Option<Timestamp>,
     }
 
     /// A successful backup.

@@ -64,3 +64,11 @@ pub fn forward_docker_resolver(netns: &Path, gateway: Ipv4Addr) -> Result<(), Ke
         crate::host::set_sysctl(&format!("conf/{}/route_localnet", crate::attachment::INTERFACE), "1").map(drop)
     })
 }
+
+/// Resets the namespace's connections to `destinations`, and its attempts to connect there. Returns their number.
+///
+/// # Errors
+/// If the namespace is gone, or as [`crate::sockets::reset`].
+pub fn reset_connections(netns: &Path, destinations: &std::collections::BTreeSet<SocketAddr>) -> Result<usize, KernelError> {
+    run_in_netns(netns, || crate::sockets::reset(destinations, crate::sockets::Reset::WithAttempts))
+}

@@ -14,6 +14,7 @@ const LIST: u16 = 20;
 const DESTROY: u16 = 21;
 const TCP: u8 = 6;
 const ESTABLISHED: u32 = 1 << 1;
+const SYN_SENT: u32 = 1 << 2;
 /// The size of `inet_diag_sockid`, which identifies a socket.
 const ID_BYTES: usize = 48;
 
@@ -24,6 +25,8 @@ pub enum Reset {
     Stalled,
     /// All connections, including idle ones.
     All,
+    /// Those, and the attempts to connect, whose retries would come at ever longer intervals.
+    WithAttempts,
 }
 
 /// Resets the connections from this network namespace to `destinations`, and returns their number. Blocks the calling thread.
@@ -32,11 +35,14 @@ pub enum Reset {
 /// Without `CAP_NET_ADMIN`, or if the kernel lacks `CONFIG_INET_DIAG_DESTROY`.
 pub fn reset(destinations: &BTreeSet<SocketAddr>, which: Reset) -> Result<usize, KernelError> {
     let (mut channel, mut count) = (Channel::open(Family::Sockets)?, 0);
-    for family in destinations.iter().map(|to| IpFamily::of(to.ip()) as u8).collect::<BTreeSet<_>>() {
-        let list = Request::new("list the TCP connections", Message { kind: LIST, family, id: [0; ID_BYTES] }, NLM_F_DUMP);
-        let is_wanted = |socket: &Socket| destinations.contains(&socket.to) && (which == Reset::All || socket.is_stalled);
+    let states = if which == Reset::WithAttempts { ESTABLISHED | SYN_SENT } else { ESTABLISHED };
+    // Java connects to an IPv4 address with an IPv6 socket.
+    let mapped = (which == Reset::WithAttempts && std::path::Path::new("/proc/sys/net/ipv6").exists()).then_some(IpFamily::V6 as u8);
+    for family in destinations.iter().map(|to| IpFamily::of(to.ip()) as u8).chain(mapped).collect::<BTreeSet<_>>() {
+        let list = Request::new("list the TCP connections", Message { kind: LIST, family, states, id: [0; ID_BYTES] }, NLM_F_DUMP);
+        let is_wanted = |socket: &Socket| destinations.contains(&socket.to) && (which != Reset::Stalled || socket.is_stalled);
         for Socket { id, to, .. } in channel.query(&list, |_, payload| Socket::parse(payload).filter(is_wanted))? {
-            match channel.call(&[Request::new(format!("reset a connection to {to}"), Message { kind: DESTROY, family, id }, 0)]) {
+            match channel.call(&[Request::new(format!("reset a connection to {to}"), Message { kind: DESTROY, family, states, id }, 0)]) {
                 // The socket was closed since it was listed.
                 Err(KernelError::Refused { source, .. }) if source.kind() == ErrorKind::NotFound => {}
                 result => count += result.map(|()| 1)?,
@@ -60,7 +66,7 @@ impl Socket {
         let ip: IpAddr = from_octets(id.get(20..20 + address_bytes)?)?;
         let port = u16::from_be_bytes(*id.get(2..)?.first_chunk()?);
         let send_queue = u32::from_ne_bytes(*payload.get(4 + ID_BYTES + 8..)?.first_chunk()?);
-        Some(Self { id, to: SocketAddr::new(ip, port), is_stalled: send_queue > 0 })
+        Some(Self { id, to: SocketAddr::new(ip.to_canonical(), port), is_stalled: send_queue > 0 })
     }
 }
 
@@ -68,6 +74,7 @@ impl Socket {
 struct Message {
     kind: u16,
     family: u8,
+    states: u32,
     id: [u8; ID_BYTES],
 }
 
@@ -81,7 +88,7 @@ impl NetlinkSerializable for Message {
     }
 
     fn serialize(&self, buffer: &mut [u8]) {
-        let bytes = [self.family, TCP, 0, 0].into_iter().chain(ESTABLISHED.to_ne_bytes()).chain(self.id);
+        let bytes = [self.family, TCP, 0, 0].into_iter().chain(self.states.to_ne_bytes()).chain(self.id);
         buffer.iter_mut().zip(bytes).for_each(|(to, byte)| *to = byte);
     }
 }

@@ -39,6 +39,8 @@ kinds! {
     ServiceDown = "service-down" in "availability",
     JobDown = "job-down" in "availability",
     JobDegraded = "job-degraded" in "instances",
+    StandbyBehind = "standby-behind" in "instances",
+    ArchiveStalled = "archive-stalled" in "archive",
     RequestsFailing = "requests-failing" in "requests",
     ErrorsElevated = "errors-elevated" in "errors",
     RequestsSlow = "requests-slow" in "latency",

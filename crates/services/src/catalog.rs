@@ -6,11 +6,12 @@
 pub(crate) mod consul;
 
 mod peers;
+mod resets;
 pub(crate) mod routes;
 
 use crate::journal::{self, Journal};
 use floe_api::rpc::{self, CatalogApplied, WatchCatalog};
-use floe_catalog::Catalog;
+use floe_catalog::{Catalog, primaries::Primaries};
 use floe_errors::Backoff;
 use floe_model::service::feed::CatalogFrame;
 use floe_network::Network;
@@ -39,7 +40,9 @@ pub(crate) fn start(
     tasks.spawn(
         Work::Essential("catalog acknowledgements").supervise(stop.clone().run_until_cancelled_owned(acknowledge(link.clone(), to_send))),
     );
-    let writer = Arc::new(Writer { catalog, network, lock: Mutex::default() });
+    let mut primaries = Primaries::default();
+    primaries.update(&catalog.borrow(), catalog.borrow().addresses());
+    let writer = Arc::new(Writer { catalog, network, lock: Mutex::new(primaries) });
     let (is_current, journal) = (watch::Sender::new(false), Journal::new(journal_dir));
     tasks.spawn(Work::Reported("peer probes").supervise(stop.clone().run_until_cancelled_owned(peers::run(
         writer.clone(),
@@ -67,22 +70,26 @@ async fn acknowledge(link: Link, mut applied: watch::Receiver<CatalogApplied>) {
 struct Writer {
     catalog: watch::Sender<Catalog>,
     network: Option<Network>,
-    lock: Mutex<()>,
+    lock: Mutex<Primaries>,
 }
 
 impl Writer {
     /// Applies `change`, which returns the affected service addresses. Routes are updated first, so that DNS never returns an unrouted
     /// address.
     async fn update(&self, change: impl FnOnce(&mut Catalog) -> BTreeSet<Ipv4Addr>) {
-        let _guard = self.lock.lock().await;
+        let mut primaries = self.lock.lock().await;
         let mut next = self.catalog.borrow().clone();
         let changed = change(&mut next);
+        let stale = primaries.update(&next, changed.iter().copied());
         if let Some(network) = self.network.as_ref().filter(|_| !changed.is_empty())
             && let Err(error) = network.update_services(routes::backends_by_address(&next, changed)).await
         {
             tracing::warn!(error = %floe_errors::chain(&error), "failed to update service addresses; retrying");
         }
         self.catalog.send_replace(next);
+        if !stale.is_empty() {
+            resets::reset_everywhere(self.network.as_ref(), stale).await;
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use crate::{
     variables::{VariableChange, VariableRefusal},
 };
 pub use floe_model::alloc::AllocUpdate;
+use floe_model::failover::FAILOVER_SINCE;
 use floe_model::{
     AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId, app::APPS_SINCE,
     backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission, phrase::Phrase, release::RELEASES_SINCE,
@@ -309,6 +310,8 @@ pub enum Command {
     RenewConsole(JobKey),
     /// Creates or deletes an app.
     App(Box<crate::apps::AppChange>),
+    /// Changes a database with failover or an archive.
+    Database(Box<crate::databases::DatabaseChange>),
 }
 
 /// See [`Command::ReportDigest`].
@@ -341,6 +344,9 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::Database(_) => FAILOVER_SINCE,
+            Command::RegisterJob(r) if r.job.uses_failover_features() => FAILOVER_SINCE,
+            Command::Release(change) if change.uses_failover_features() => FAILOVER_SINCE,
             Command::RegisterJob(r) if r.job.backs_up_csi_volumes() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
             Command::VolumeData(change) if change.needs_csi_backups() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
             Command::Release(change) if change.has_data_steps() => floe_model::data_step::DATA_STEPS_SINCE,
@@ -476,6 +482,7 @@ impl Command {
             Command::Tenancy(_) => "tenancy",
             Command::Auth(_) => "auth",
             Command::Lock(_) => "lock",
+            Command::Database(_) => "database",
             Command::Replication(_) => "replication",
             Command::Problems(_) => "problems",
             Command::Uploads(_) => "uploads",
@@ -560,6 +567,8 @@ pub enum Outcome {
         /// The modification time, in nanoseconds since the Unix epoch.
         modify_time: i64,
     },
+    /// The result of a [`Command::Database`].
+    Store(floe_model::managed_database::StoreOutcome),
     /// Creation or update of this host volume has started.
     HostVolume(VolumeId),
     /// The role, binding rule, silence or volume operation with this ID was written.

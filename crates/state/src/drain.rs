@@ -84,7 +84,9 @@ pub fn is_past_deadline(drain: &DrainStrategy, now: Timestamp) -> bool {
 /// Whether a migrating allocation may keep running until its replacement can be placed: its node is draining and the deadline has not
 /// passed.
 pub fn may_await_replacement(state: &State, alloc: &Allocation, now: Timestamp) -> bool {
-    state.node(&alloc.node_id).and_then(|node| node.drain_strategy.as_ref()).is_some_and(|drain| !is_past_deadline(drain, now))
+    // A member whose data keeps it on its node has no replacement to wait for, and the others stand in for it.
+    !(alloc.role().is_some() && state.is_pinned(alloc))
+        && state.node(&alloc.node_id).and_then(|node| node.drain_strategy.as_ref()).is_some_and(|drain| !is_past_deadline(drain, now))
 }
 
 /// Whether an open evaluation will migrate an allocation that was marked before it. A blocked evaluation does not count once the deadline

@@ -327,6 +327,12 @@ impl State {
         found.into_values().collect()
     }
 
+    /// Like [`State::volume_policies`], with one copy of each replicated database.
+    pub fn due_policies(&self) -> Vec<(VolumeRef, VolumePolicy)> {
+        let is_replicated = |block: &VolumePolicy| block.job.group(&block.group).is_some_and(|group| group.is_replicated_database());
+        self.volume_policies().into_iter().filter(|(volume, block)| !is_replicated(block) || !self.is_secondary_copy(volume)).collect()
+    }
+
     /// Each `backup` block with each volume that it covers, without moved sources. This examines only the jobs that have a block.
     pub fn backup_blocks(&self) -> Vec<(VolumeRef, VolumePolicy)> {
         let mut found = BTreeMap::new();
@@ -376,6 +382,7 @@ impl State {
                 !known.users.is_empty(),
                 !known.owners.is_empty(),
                 !is_arriving,
+                !self.is_secondary_copy(&known.volume),
             )
         };
         let best = matches.iter().map(rank).max();

@@ -66,6 +66,10 @@ impl ReleaseChange {
         })
     }
 
+    pub(crate) fn uses_failover_features(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, ReleaseStep::Create(new) if new.specs().any(|job| job.uses_failover_features())))
+    }
+
     pub(crate) fn describes_app(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, ReleaseStep::Describe(_)))
     }

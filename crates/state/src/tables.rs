@@ -15,6 +15,7 @@ use crate::{
     auth::OneTimeToken,
     ca::CaState,
     children::PeriodicLaunch,
+    databases::DatabaseRow,
     declare::tables,
     host_volumes::ClaimKey,
     index::Index,
@@ -40,6 +41,7 @@ use floe_model::{
     host_volume::{HostVolume, VolumeClaim},
     job::JobSubmission,
     keyring::KeyId,
+    managed_database::DatabaseKey,
     problem::{Notification, Problem, Silence},
     release::Release,
     scaling::{JobScalingEvents, PoolScaling},
@@ -348,6 +350,13 @@ tables! {
         #[rows(App, key = App::key)]
         #[write(change = |row| Change::App(row.name.clone()), created = create_index)]
         apps: Rows<(Namespace, String), Arc<App>>,
+
+        /// A restore keeps the current rows: an old `sync` key could make a stale standby the primary.
+        #[table(since = 17, backup = Excluded, redact = clear)]
+        #[topic(Databases, Database(DatabaseKey))]
+        #[rows(DatabaseRow, key = |row| row.key.clone())]
+        #[write(change = |row| Change::Database(row.key.clone()))]
+        databases: Rows<DatabaseKey, Arc<DatabaseRow>>,
 
         // New tables go above this line.
     }

@@ -11,6 +11,7 @@
 
 use floe_model::{
     Nanos, TaskGroup, Timestamp,
+    role::{CheckRole, MemberRole},
     service::{CheckRestart, CheckState, CheckStates, CheckStatus, Service, ServiceCheck},
 };
 use std::sync::Arc;
@@ -160,7 +161,10 @@ impl Checks {
     pub(crate) fn states(&self) -> CheckStates {
         let state = |entry: &TrackedCheck| {
             let (name, service) = (entry.check.check.name.clone(), entry.check.service.name.clone());
-            Some((entry.check.id.clone(), CheckState { name, service, status: entry.status?, output: entry.reason.clone() }))
+            Some((
+                entry.check.id.clone(),
+                CheckState { name, service, status: entry.status?, output: entry.reason.clone(), role: entry.check.check.role },
+            ))
         };
         self.0.iter().filter_map(state).collect()
     }
@@ -207,12 +211,15 @@ impl Checks {
 
     /// The checks that deployments wait for.
     fn deployment_checks(&self) -> impl Iterator<Item = &TrackedCheck> {
-        self.0.iter().filter(|entry| entry.check.check.on_update != "ignore")
+        // A member waits for the checks of the role that it has, or lacks least.
+        let role = self.0.iter().any(|entry| entry.check.check.role.is_some()).then(|| MemberRole::of(&self.states())).flatten();
+        let awaited = if role == Some(MemberRole::Primary) { CheckRole::Primary } else { CheckRole::Standby };
+        self.0.iter().filter(move |entry| entry.check.check.role.map_or(entry.check.check.on_update != "ignore", |role| role == awaited))
     }
 
     /// The time since which all of a task's checks have been passing, no earlier than `since`; `None` if one is not passing.
     pub(crate) fn passing_since_for(&self, task: &str, since: Timestamp) -> Option<Timestamp> {
-        let task_checks = self.0.iter().filter(|entry| entry.check.task.as_deref() == Some(task));
+        let task_checks = self.0.iter().filter(|entry| entry.check.task.as_deref() == Some(task) && entry.check.check.role.is_none());
         task_checks.map(|entry| entry.passing_since).try_fold(since, |all, one| Some(all.max(one?)))
     }
 }

@@ -6,6 +6,7 @@ import type { JobKey } from "../api/types";
 import { APP_REFRESH_MS, type App, appTitle, Health, SiteLink } from "../components/apps";
 import { Ago, Card, Facts, Loaded, Notice, Page } from "../components/basics";
 import { Losses } from "../components/losses";
+import { Members } from "../components/members";
 import { ProblemList, ProblemsFailure } from "../components/problems";
 import { Sites } from "../components/sites";
 import { Table } from "../components/table";
@@ -99,6 +100,7 @@ function Details({ app }: { app: App }): VNode {
       </Card>
       <Sites namespace={app.Namespace} jobs={jobs} />
       <Jobs app={app} />
+      <Members app={app} />
       <Data app={app} />
       <Losses namespace={app.Namespace} jobs={jobs} hasSite={urls.length > 0} />
       <Releases app={app.Name} namespace={app.Namespace} notice={notice} />

@@ -1,5 +1,6 @@
 //! The node that a declared host will register, as far as its configuration tells. What only the machine knows is assumed to be there.
 
+use floe_model::failover::{ARCHIVE_ATTRIBUTE, FAILOVER_ATTRIBUTE};
 use floe_model::{
     Node, NodeId, NodeStatus, StringMap,
     child_job::CHILD_JOBS_ATTRIBUTE,
@@ -25,7 +26,7 @@ const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 /// Drivers that need at most a program on the host.
 const OTHER_DRIVERS: [&str; 5] = ["exec", "nix", "java", "qemu", "wasm"];
 /// The attributes whose values a declaration fixes, besides those of drivers.
-const KNOWN_ATTRIBUTES: [&str; 3] = ["cpu.arch", "kernel.name", "kernel.arch"];
+const KNOWN_ATTRIBUTES: [&str; 5] = ["cpu.arch", "kernel.name", "kernel.arch", FAILOVER_ATTRIBUTE, ARCHIVE_ATTRIBUTE];
 
 /// What a flake says about one machine.
 #[derive(Clone, Debug, Default)]
@@ -156,6 +157,8 @@ impl Host {
             names.inspect(|names| set(requirements::allow_caps(driver).0, &names.join(",").to_uppercase().replace("CAP_", "")));
         }
         self.setting("bridge_network_subnet_ipv6").inspect(|_| set(BRIDGE_IPV6, "true"));
+        set(FAILOVER_ATTRIBUTE, "true");
+        self.configuration.pointer("/backup/archive").inspect(|_| set(ARCHIVE_ATTRIBUTE, "true"));
         self.setting("ingress").inspect(|_| set(INGRESS_PORT, "80"));
         all
     }

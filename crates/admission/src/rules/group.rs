@@ -15,6 +15,7 @@ pub(super) const MIN_DISK_MB: i64 = 10;
 
 pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
     let TaskGroup {
+        failover: _,
         name,
         count,
         constraints,
@@ -75,6 +76,7 @@ pub(super) fn group(report: &mut Report, job: &Job, group: &TaskGroup) {
         report.within(labelled("volume", label, i), |r| volume(r, job_type, v));
     }
     backup.iter().for_each(|policy| report.within("backup", |r| super::backup::policy(r, job, group, policy)));
+    super::failover::group(report, job, group);
     network::group_networks(report, group, networks);
     service::services(report, group, None, services);
     group_tasks(report, job_type, group, tasks);

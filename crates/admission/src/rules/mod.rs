@@ -10,6 +10,7 @@ mod compose;
 mod credentials;
 mod csi;
 mod exposure;
+mod failover;
 mod group;
 mod job;
 mod multiregion;

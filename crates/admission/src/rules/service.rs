@@ -132,6 +132,7 @@ fn service_task(report: &mut Report, group: &TaskGroup, task: Option<&Task>, nam
 
 fn check(report: &mut Report, group: &TaskGroup, s: &Service, c: &ServiceCheck) {
     let ServiceCheck {
+        role: _,
         name: _,
         check_type,
         command,

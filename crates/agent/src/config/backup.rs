@@ -2,6 +2,7 @@
 
 use super::check;
 use anyhow::{Context, ensure};
+use floe_client::{ArchiveSettings, ArchiveStore};
 use floe_model::wire;
 use floe_restic::{Repository, Settings};
 use std::path::Path;
@@ -9,6 +10,17 @@ use std::path::Path;
 wire! {
     /// The repository for backups of volumes and of the cluster's state.
     pub(crate) struct BackupBlock {
+        "repository" repository: String,
+        "password_file" password_file: String,
+        "environment_file" environment_file: String,
+        "ssh_key_file" ssh_key_file: String,
+        "known_hosts_file" known_hosts_file: String,
+        "ca_file" ca_file: String,
+        "archive" archive: ArchiveBlock,
+    }
+
+    /// The store for the archives of databases. Their tasks get its credentials.
+    pub(crate) struct ArchiveBlock {
         "repository" repository: String,
         "password_file" password_file: String,
         "environment_file" environment_file: String,
@@ -36,6 +48,40 @@ pub(super) fn repository(block: &BackupBlock, data_dir: &Path) -> anyhow::Result
     let repository = Repository::new(settings, &data_dir.join("restic")).map_err(anyhow::Error::msg)?;
     // This path still works after an upgrade has deleted the running binary.
     Ok(Some(repository.with_launcher("/proc/self/exe".into())))
+}
+
+/// Validates the `archive` block. Returns `None` if it is empty.
+pub(super) fn archive(outer: &BackupBlock) -> anyhow::Result<Option<ArchiveStore>> {
+    let block = &outer.archive;
+    if *block == ArchiveBlock::default() {
+        return Ok(None);
+    }
+    let shared = [
+        ("environment_file", &block.environment_file, &outer.environment_file),
+        ("ssh_key_file", &block.ssh_key_file, &outer.ssh_key_file),
+    ];
+    for (key, own, other) in shared {
+        ensure!(
+            own.is_empty() || own != other,
+            "backup.archive.{key} is that of the backup repository, and tasks would get it: give the archive its own credentials"
+        );
+    }
+    let is_inside = |inner: &str, outer: &str| Path::new(inner).starts_with(outer);
+    ensure!(
+        block.repository.is_empty()
+            || !(is_inside(&block.repository, &outer.repository) || is_inside(&outer.repository, &block.repository)),
+        "backup.archive.repository overlaps backup.repository: give the archive its own location"
+    );
+    let settings = ArchiveSettings {
+        repository: block.repository.clone(),
+        password_file: check::path("backup.archive.password_file", &block.password_file)?
+            .context("backup.archive.password_file is missing: set a file with the password that encrypts the archives")?,
+        environment_file: check::path("backup.archive.environment_file", &block.environment_file)?,
+        ssh_key_file: check::path("backup.archive.ssh_key_file", &block.ssh_key_file)?,
+        known_hosts_file: check::path("backup.archive.known_hosts_file", &block.known_hosts_file)?,
+        ca_file: check::path("backup.archive.ca_file", &block.ca_file)?,
+    };
+    ArchiveStore::new(settings).map(Some).map_err(anyhow::Error::msg)
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub enum VolumeStep {
     Backup(StepBackup),
     /// Downloads a backup into a staging directory. The volume does not change, and tasks may run.
     Restore {
-        /// The ID of the restic snapshot.
+        /// The ID of the restic snapshot; empty if the scratch task recovers an archive.
         snapshot: String,
     },
     /// Replaces the volume's content with the download, and keeps the old content. No task may use the volume. If the volume is a mount
@@ -98,7 +98,7 @@ pub enum VolumeStep {
     Mark(Box<floe_model::volume_mark::MarkOrder>),
     /// Like `Restore`, for a drill. The staging directory is never in the volume, and leaves the disk some spare space.
     StageDrill {
-        /// The ID of the restic snapshot.
+        /// The ID of the restic snapshot; empty if the scratch task recovers an archive.
         snapshot: String,
     },
     /// Runs commands in a scratch task. It fails if an earlier attempt was interrupted.

@@ -62,6 +62,15 @@ wire! {
         /// that the files are known as a stale copy if the machine rejoins.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Abandoned" is_abandoned: bool,
+        /// The range that its archive can restore, if it has one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Archive" archive: Option<floe_model::managed_database::ArchiveStatus>,
+        /// For a copy of a replicated database, the node of the copy that stands for all in backups and restores.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "MainCopy" main_copy: String,
+        /// Whether that database has a primary, from which a lost copy is made again.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "HasPrimary" has_primary: bool,
     }
 
     /// Starts a backup of a volume, and of the others that its allocation writes.
@@ -130,6 +139,9 @@ wire! {
         /// Brings back what the volume's last restore replaced, in all volumes of that restore.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Undo" undo: bool,
+        /// Restores a database from its archive: to a time, to an age such as `10m`, or to `latest`.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        "At" at: String,
         /// The job that loads a dump into the target, if that version is not registered yet.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Job" job: Option<floe_model::Job>,

@@ -36,6 +36,9 @@ pub(crate) struct DeployArgs {
     /// Fill the new volumes of a stage or a named app from the latest backups of this namespace, such as default
     #[arg(long, value_name = "NAMESPACE")]
     pub(crate) from: Option<String>,
+    /// With -from, restore databases from their archives to this time: 2027-01-05T14:30:00Z, an age such as 10m, or latest
+    #[arg(long, value_name = "TIME", requires = "from")]
+    pub(crate) at: Option<String>,
     /// Upgrade a database: stop the app's other jobs, and load a new dump of this volume into the one that the file has in its place
     #[arg(long, value_name = "VOLUME", conflicts_with_all = ["from", "jobs", "preserve_counts"])]
     pub(crate) upgrade: Option<String>,

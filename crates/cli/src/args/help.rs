@@ -13,7 +13,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Setup", &["up", "cluster", "context", "doctor"]),
-    ("Job", &["job", "alloc", "deployment", "eval", "service", "image", "scaling", "events", "fmt"]),
+    ("Job", &["job", "alloc", "deployment", "eval", "service", "failover", "image", "scaling", "events", "fmt"]),
     ("Access", &["login", "acl", "namespace"]),
     ("Cluster", &["node", "server", "operator", "region", "silence", "notify", "plugin", "import", "system"]),
     ("Agent", &["agent", "config", "agent-info", "check", "monitor"]),

@@ -63,6 +63,9 @@ pub(crate) struct VolumeRestoreArgs {
     /// Backup ID or ID prefix; the default is the latest
     #[arg(long, value_name = "ID")]
     pub(crate) backup: Option<String>,
+    /// Restore a database from its archive: to a time such as 2027-01-05T14:30:00Z, an age such as 10m, or latest
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["backup", "file", "undo", "ignore_errors"])]
+    pub(crate) at: Option<String>,
     /// Load this dump into the volume of a database, in place of a backup; - reads standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["backup", "to", "undo"])]
     pub(crate) file: Option<std::path::PathBuf>,

@@ -111,6 +111,7 @@ pub(super) async fn status(client: &ApiClient, args: &JobStatusArgs) -> anyhow::
         return super::batch::show_parent(client, &job, args.verbose).await;
     }
     summary(&client.job_summary(&id).await?, &allocs).print();
+    super::failover::of_job(client, &job).await?.print();
     let evals = client.job_evaluations(&id).await?;
     View::either(evaluations(&evals, args.verbose).when(args.evals), evaluations(&evals, args.verbose).when(args.evals || args.verbose))
         .print();

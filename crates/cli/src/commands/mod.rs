@@ -17,6 +17,7 @@ mod deploy;
 mod doctor;
 mod drain;
 mod events;
+mod failover;
 mod fmt;
 mod image;
 mod import;
@@ -120,6 +121,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Rollback(args) => block_on(release::rollback(global, &args)),
         Command::Console(args) => block_on(alloc::console(&client(global)?, &args)),
         Command::Stage(command) => block_on(stage::command(global, &command)),
+        Command::Failover(command) => block_on(failover::command(&client(global)?, &command)),
         Command::Job { command } => run_job(global, command),
         Command::Alloc { command } => run_alloc(global, command),
         Command::Node { command } => match command {

@@ -47,7 +47,7 @@ fn follows_directory(global: &Global, command: &Command) -> bool {
         Command::Alloc { .. } | Command::Deployment(_) | Command::Eval(_) | Command::Service { .. } | Command::Scaling { .. } => true,
         Command::Var { .. } | Command::Volume { .. } | Command::Image(_) | Command::Proxy(_) | Command::Console(_) => true,
         Command::App(_) | Command::Stage(_) | Command::Releases(_) | Command::Rollback(_) => true,
-        Command::Status(_) | Command::Events(_) | Command::Ui(_) => true,
+        Command::Status(_) | Command::Events(_) | Command::Ui(_) | Command::Failover(_) => true,
         _ => false,
     }
 }

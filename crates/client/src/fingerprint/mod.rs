@@ -66,6 +66,10 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set(floe_model::secret::CHECK_ATTRIBUTE, "true".to_owned());
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
     set(floe_model::console::CONSOLE_ATTRIBUTE, "true".to_owned());
+    set(floe_model::failover::FAILOVER_ATTRIBUTE, "true".to_owned());
+    if config.archive.is_some() {
+        set(floe_model::failover::ARCHIVE_ATTRIBUTE, "true".to_owned());
+    }
     set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER.to_owned());
     set(HOST_NAMESPACES, config.host_namespaces.to_string());
     let address = interfaces::address(config.advertise_ip, &config.network.bridge);

@@ -105,7 +105,11 @@ impl Client {
 
     /// Applies a reloaded configuration. It takes effect for the servers and for tasks that start from now on.
     pub fn reload(&self, config: ReloadableConfig) {
-        let ReloadableConfig { node_class, meta, host_volumes, backup, gc_max_allocs, log_forwarders } = config;
+        let ReloadableConfig { node_class, meta, host_volumes, backup, archive, gc_max_allocs, log_forwarders } = config;
+        let has_archive = if archive.is_some() { "true" } else { "" };
+        if self.inner.components.archive.send_replace(archive).is_some() == has_archive.is_empty() {
+            self.update_attributes(&[(floe_model::failover::ARCHIVE_ATTRIBUTE.to_owned(), has_archive.to_owned())].into());
+        }
         self.inner.collector.max_allocs.store(gc_max_allocs, Ordering::Relaxed);
         self.inner.volume_operations.configure(backup);
         self.inner.collector.forwarders.configure(&log_forwarders);

@@ -107,6 +107,7 @@ impl Client {
         let provisioner = Arc::new(Provisioner::new(dirs, node_id, host_volumes.clone(), Box::new(db.clone()), ledger.clone()));
         let components = Arc::new(Components {
             csi: Arc::new(Csi::new(&config.network.netns_dir, link.clone(), node.clone(), paths.clone())),
+            archive: watch::Sender::new(config.archive.clone()),
             host: Arc::new(Host { config, paths, node, network }),
             db,
             link,

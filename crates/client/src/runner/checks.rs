@@ -12,6 +12,7 @@ use floe_model::{
     container::compose::is_compose,
     disconnect::group_of,
     endpoint::endpoint,
+    role::MemberRole,
     service::{CheckStatus, Service, connect},
 };
 use floe_tasks::{Check, CheckResult, Input};
@@ -64,7 +65,11 @@ impl Runner {
     /// Handles a check result. Results of checks that have since been stopped are ignored.
     pub(super) fn handle_check_result(&mut self, check: String, result: CheckResult) {
         if self.probes.0.contains_key(&check) {
+            let has_role = self.probes.0.get(&check).is_some_and(|(own, _)| own.check.role.is_some());
             self.dispatch(Input::Checked { check, result });
+            if has_role {
+                self.stopping.was_primary = MemberRole::of(&self.machine.check_states()) == Some(MemberRole::Primary);
+            }
         }
     }
 

@@ -3,12 +3,15 @@
 use super::Runner;
 use crate::{
     drivers::qemu,
+    events::{Event, send},
+    exec,
     task::spec::{self, default_kill_signal},
 };
 use floe_api::rpc::{AwaitWithdrawal, WITHDRAWAL_WAIT_MS, WITHDRAWN};
 use floe_model::{
     AllocDesiredStatus, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL},
+    disconnect::group_of,
     service::{
         PROVIDER_CONSUL, Service,
         connect::{inner_port, target_port},
@@ -28,6 +31,8 @@ use tokio_util::sync::CancellationToken;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long open connections may delay the signal. Pooled connections never close by themselves.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a `handover` command may take.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long new connections may still arrive after the deregistration. Ingress caches a service's instances for 100 ms.
 /// Without a proxy or another instance to take the later ones, this wait would only lengthen the outage.
@@ -40,6 +45,8 @@ type SignalDelay = Shared<BoxFuture<'static, Duration>>;
 pub(super) struct Stopping {
     /// Whether the servers have stopped the allocation and deregistered its services.
     pub(super) is_deregistered: bool,
+    /// Whether the last results of its checks made the allocation the primary. A stop ends the checks.
+    pub(super) was_primary: bool,
     /// Cancelled by `-no-shutdown-delay`.
     pub(super) skip_delay: CancellationToken,
     /// The signal delay of each task, kept until its process exits.
@@ -54,6 +61,7 @@ impl Runner {
         };
         let configured_signal = spec::kill_signal(&self.alloc, task);
         let (vm_dir, delay) = (self.vm_control_dir(task), self.drain(task, &process));
+        let delay = self.hand_over(task, &process, delay);
         let send_signal = move || {
             match vm_dir.as_deref().map(qemu::power_down) {
                 Some(Ok(())) => return,
@@ -77,6 +85,31 @@ impl Runner {
             OptionFuture::from(delay).await;
             floe_node::spawn_blocking(send_signal);
         }));
+    }
+
+    /// Runs the group's `handover` command before `delay`, if the task is the primary's.
+    fn hand_over(&mut self, task: &str, process: &Arc<TaskProcess>, delay: Option<SignalDelay>) -> Option<SignalDelay> {
+        let block = group_of(&self.alloc)
+            .and_then(|group| group.failover.as_ref())
+            .filter(|block| block.task == task && !block.handover.is_empty());
+        let Some(block) = block.filter(|_| self.stopping.was_primary) else { return delay };
+        let run =
+            exec::run_with_timeout(process.clone(), block.handover.clone(), self.components.host.config.exe.clone(), HANDOVER_TIMEOUT);
+        let (started, events, name) = (Instant::now(), self.mailbox.events.clone(), task.to_owned());
+        let whole = async move {
+            let message = match run.await {
+                Ok((Some(0), _)) => "The handover command succeeded".to_owned(),
+                Ok((Some(code), output)) => format!("The handover command ended with exit code {code}{output}"),
+                Ok((None, _)) => format!("The handover command was killed after {HANDOVER_TIMEOUT:?}"),
+                Err(reason) => format!("The handover command was not run: {reason}"),
+            };
+            send(&events, Event::DriverMessage(name, message)).await;
+            OptionFuture::from(delay).await;
+            started.elapsed()
+        };
+        let whole = whole.boxed().shared();
+        self.stopping.delays.insert(task.to_owned(), whole.clone());
+        Some(whole)
     }
 
     /// The directory of the task's VM control socket, if the VM is to be shut down gracefully.

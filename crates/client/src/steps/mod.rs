@@ -8,6 +8,7 @@ mod command;
 mod console;
 mod container;
 mod csi;
+mod database;
 mod devices;
 mod dirs;
 mod disk_quota;
@@ -78,6 +79,12 @@ impl Steps {
                 images: images.clone(),
             }),
             Box::new(scratch::Scratch { host: host.clone(), temporary: Default::default() }),
+            Box::new(database::Database {
+                host: host.clone(),
+                link: link.clone(),
+                store: components.archive.subscribe(),
+                alloc: Default::default(),
+            }),
             Box::new(volume_access::VolumeAccess { host_namespaces: host.config.host_namespaces }),
             Box::new(sandbox::Sandbox { host: host.clone() }),
             Box::new(console::Console),

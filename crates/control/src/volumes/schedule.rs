@@ -43,6 +43,11 @@ pub fn due_drill(schedule: &Schedule, submitted: Timestamp, status: &VolumeBacku
     is_due.then_some(latest)
 }
 
+/// Whether the archive is drilled now, which it is after each drill of a dump that has passed.
+pub fn is_archive_drill_due(status: &VolumeBackupStatus) -> bool {
+    status.drill.as_ref().is_some_and(|drill| drill.error.is_empty() && drill.archive_attempt.unwrap_or_default() < drill.last_success)
+}
+
 /// Work on the repository that excludes backups and restores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Maintenance {

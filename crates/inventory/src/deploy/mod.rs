@@ -83,7 +83,11 @@ pub fn deploy(
         new.iter().map(|(pair, _)| pair.host).partition(|host| servers().all(|(_, server)| admits(server, host)));
     planner.join(&admitted);
     let mut order = members.clone();
-    order.sort_by_key(|(pair, m)| (m.facts.unconfirmed_system.is_none(), is_healthy(pair), pair.server.map(|server| server.is_leader)));
+    // A primary's host comes last, so that it hands over once, and to a host that has had its turn.
+    order.sort_by_key(|(pair, m)| {
+        let has_primary = pair.node.is_some_and(|node| running.primaries.contains(&node.id));
+        (m.facts.unconfirmed_system.is_none(), is_healthy(pair), has_primary, pair.server.map(|server| server.is_leader))
+    });
     order.iter().try_for_each(|(pair, machine)| planner.upgrade(pair, machine))?;
     planner.join(&waiting);
     late_removals.iter().try_for_each(|member| planner.remove(member))?;

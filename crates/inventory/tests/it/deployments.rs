@@ -39,7 +39,12 @@ fn scenario(from: &str, to: &str) -> Scenario {
         ..server(&h.name, &h.name, &before.endpoint(h))
     };
     let nodes = before.hosts.values().map(|h| node(&h.name, &before, h, "1")).collect();
-    let running = RunningCluster { region: None, servers: before.servers().enumerate().map(member).collect(), nodes };
+    let running = RunningCluster {
+        primaries: std::collections::BTreeSet::new(),
+        region: None,
+        servers: before.servers().enumerate().map(member).collect(),
+        nodes,
+    };
     let admits = before.hosts.values().map(|h| (h.name.clone(), if h.role.is_server() { "server" } else { "client" }.to_owned()));
     let (current, default, booted) = (old.clone(), old.clone(), old.clone());
     let joined =

@@ -49,6 +49,7 @@ const CHILDREN: &[Child] = &[
     one("ephemeral_disk", "EphemeralDisk", &EPHEMERAL_DISK),
     many("depends_on", "DependsOn", &DEPENDS_ON),
     one("backup", "Backup", &BACKUP),
+    one("failover", "Failover", &FAILOVER),
     one("update", "Update", &UPDATE),
     one("migrate", "Migrate", &MIGRATE),
     many("network", "Networks", &NETWORK),
@@ -61,6 +62,15 @@ const CHILDREN: &[Child] = &[
 
 static EPHEMERAL_DISK: Schema =
     Schema { attrs: &[attr("sticky", "Sticky", Kind::Bool), attr("migrate", "Migrate", Kind::Bool), attr("size", "SizeMB", INT)], ..EMPTY };
+
+static FAILOVER: Schema = Schema {
+    attrs: &[
+        attr("database", "Database", Kind::Enum(check_enum::<Database>)),
+        attr("task", "Task", Kind::Text),
+        attr("handover", "Handover", Kind::TextList),
+    ],
+    ..EMPTY
+};
 
 static BACKUP: Schema = Schema {
     attrs: &[
@@ -84,6 +94,7 @@ static BACKUP: Schema = Schema {
         attr("dump_volume", "DumpVolume", Kind::Text),
         attr("check", "Check", Kind::TextList),
         attr("drill", "Drill", Kind::Text),
+        attr("archive", "Archive", Kind::Bool),
         attr("timeout", "Timeout", Kind::Duration),
     ],
     ..EMPTY

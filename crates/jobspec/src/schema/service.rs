@@ -101,6 +101,7 @@ static CHECK: Schema = Schema {
         attr("success_before_passing", "SuccessBeforePassing", COUNT),
         attr("failures_before_critical", "FailuresBeforeCritical", COUNT),
         attr("failures_before_warning", "FailuresBeforeWarning", COUNT),
+        attr("role", "Role", Kind::Enum(super::check_enum::<floe_model::role::CheckRole>)),
         attr("on_update", "OnUpdate", Kind::Text),
     ],
     children: &[one("check_restart", "CheckRestart", &CHECK_RESTART)],

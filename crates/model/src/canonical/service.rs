@@ -69,7 +69,7 @@ fn fill_check_defaults(c: &mut ServiceCheck, service: &str, on_update: &str, res
         default_if_empty(&mut c.method, "GET");
         default_if_empty(&mut c.protocol, "http");
     }
-    c.check_restart = c.check_restart.take().or_else(|| restart.cloned());
+    c.check_restart = c.check_restart.take().or_else(|| restart.filter(|_| c.role.is_none()).cloned());
     c.check_restart.iter_mut().for_each(check_restart);
 }
 

@@ -1,6 +1,7 @@
 //! The health of checks, and of the service instances that they belong to.
 
 use super::{Service, ServiceCheck, ServiceRegistration};
+use crate::role::CheckRole;
 use std::collections::BTreeMap;
 
 string_enum! {
@@ -16,6 +17,8 @@ wire! {
         "Status" status: CheckStatus,
         /// The truncated output of the result that caused a status other than `passing`. Empty before the first result.
         "Output" output: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Role" role: Option<CheckRole>,
     }
 }
 
@@ -34,7 +37,9 @@ impl Service {
         let check_status = |(position, check): (usize, &ServiceCheck)| {
             reported.get(&self.check_id(owner, position)).map(|state| state.status).or(previous).unwrap_or_else(|| check.initial())
         };
-        self.checks.iter().enumerate().map(check_status).min().unwrap_or(CheckStatus::Passing)
+        // The primary need not pass the checks that are meant for its standbys.
+        let counts = |(_, check): &(usize, &ServiceCheck)| check.role != Some(CheckRole::Standby) || !self.follows_primary();
+        self.checks.iter().enumerate().filter(counts).map(check_status).min().unwrap_or(CheckStatus::Passing)
     }
 }
 

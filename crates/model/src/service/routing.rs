@@ -25,6 +25,9 @@ wire! {
         "AllocAddress" alloc_address: String,
         /// The port in the allocation's network; zero if the task listens on the host network.
         "AllocPort" alloc_port: u16,
+        /// For the primary of a service with a role check, the index at which it became that.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "PrimarySince" primary_since: Option<u64>,
     }
 }
 

@@ -25,6 +25,7 @@ pub(super) fn group(r: &mut Report, group: &TaskGroup) {
         scaling: _,
         depends_on: _,
         backup: _,
+        failover: _,
         nomad_defaults: _,
         // Checked below.
         tasks,

@@ -71,6 +71,7 @@ fn check(r: &mut Report, c: &ServiceCheck, has_connect: bool) {
         success_before_passing: _,
         failures_before_critical: _,
         failures_before_warning: _,
+        role: _,
         on_update: _,
         // Informational only.
         notes: _,

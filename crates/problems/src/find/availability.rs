@@ -13,6 +13,7 @@ use floe_model::{
     health::{Asker, Condition},
     phrase::Phrase,
     problem::Severity,
+    role::MemberRole,
     service::{CheckState, CheckStatus},
 };
 use floe_state::State;
@@ -39,7 +40,7 @@ fn is_passing(state: &State, alloc: &Allocation) -> bool {
 }
 
 pub(super) fn failing_check(alloc: &Allocation) -> Option<&CheckState> {
-    alloc.checks.values().find(|check| check.status == CheckStatus::Critical)
+    floe_model::role::health_checks(&alloc.checks).map(|(_, check)| check).find(|check| check.status == CheckStatus::Critical)
 }
 
 fn start_time(group: &TaskGroup) -> Nanos {
@@ -90,6 +91,12 @@ impl<'a> GroupHealth<'a> {
             health.running += usize::from(is_running);
             health.passing += usize::from(Asker::Traffic.accepts(condition));
             health.live.extend((is_running || !alloc.is_terminal()).then_some(*alloc));
+        }
+        // Standbys alone serve nothing.
+        if health.live.iter().any(|alloc| alloc.role().is_some())
+            && health.live.iter().all(|alloc| alloc.role().is_some_and(|role| role != MemberRole::Primary))
+        {
+            health.passing = 0;
         }
         health
     }
@@ -164,13 +171,20 @@ pub(super) fn check(state: &State, job: &Job, mut lacking: Vec<GroupHealth<'_>>,
         Finding::new(object, Kind::ServiceDown, Severity::Critical, &summary).causes(others.take(2))
     } else if worst.running == 0 {
         Finding::new(object, Kind::JobDown, Severity::Critical, &format!("Group {name:?} of job {:?} is not running", job.id))
+    } else if worst.group.has_roles() && !is_restart() && !state.latest_deployment(&key).is_some_and(|deployment| deployment.is_active()) {
+        return Some(blame_node(state, job, super::databases::standby_behind(state, job, worst.group, now)));
     } else if is_explained || is_restart() || state.latest_deployment(&key).is_some_and(|deployment| deployment.is_active()) {
         return None;
     } else {
         let summary = format!("Job {:?} has {} of {desired} healthy instances in group {name:?}", job.id, worst.passing);
         Finding::new(object, Kind::JobDegraded, Severity::Warning, &summary).grace(DEGRADED_GRACE)
     };
-    Some(blame_node(state, job, explain(state, job, worst, finding)))
+    let finding = if worst.group.has_roles() && worst.running > 0 {
+        super::databases::explain(state, job, worst.group, now, finding)
+    } else {
+        explain(state, job, worst, finding)
+    };
+    Some(blame_node(state, job, finding))
 }
 
 fn explain(state: &State, job: &Job, health: &GroupHealth<'_>, finding: Finding) -> Finding {

@@ -9,6 +9,7 @@ mod conditions;
 pub mod controllers;
 mod crashes;
 mod csi;
+mod databases;
 mod declarations;
 mod deployments;
 pub mod host;
@@ -125,6 +126,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(declarations::check(state, observed, now));
     found.extend(mounts::check(state));
     found.extend(csi::check(state, now));
+    found.extend(databases::check(state, now));
     found.extend(volume_data::check(state));
     found.extend(volumes::check(state, now));
     found

@@ -31,7 +31,7 @@ const STEP_TIME: Nanos = Nanos::from_hours(1);
 
 pub(super) fn check(state: &State, now: Timestamp) -> Vec<Finding> {
     let mut found = Vec::new();
-    let policies = state.volume_policies().into_iter().filter(|(_, policy)| policy.is_scheduled());
+    let policies = state.due_policies().into_iter().filter(|(_, policy)| policy.is_scheduled());
     let scheduled: BTreeMap<_, _> = policies.map(|(volume, policy)| (volume.key(), (volume, policy))).collect();
     for (key, (volume, policy)) in &scheduled {
         let status = state.volume_status(key).map(|status| &**status);
@@ -40,7 +40,9 @@ pub(super) fn check(state: &State, now: Timestamp) -> Vec<Finding> {
     }
     let is_recent_failure = |status: &VolumeBackupStatus| status.failures > 0 && now.since(status.last_attempt) < MANUAL_FAILURE_TIME;
     let manual = state.volume_statuses().filter(|status| is_recent_failure(status) && !scheduled.contains_key(&status.volume.key()));
-    found.extend(manual.map(|status| failed(&status.volume, &JobId::default(), status)));
+    found.extend(
+        manual.filter(|status| !state.is_secondary_copy(&status.volume)).map(|status| failed(&status.volume, &JobId::default(), status)),
+    );
     found.extend(state.running_data_operations().filter_map(|operation| stuck(operation, now)));
     found.extend(failed_drills(state));
     found.extend(repository(state));
@@ -122,7 +124,7 @@ fn failed(volume: &VolumeRef, job: &JobId, status: &VolumeBackupStatus) -> Findi
 fn failed_drills(state: &State) -> Vec<Finding> {
     let describe = |status: &VolumeBackupStatus| {
         let drill = status.drill.as_ref().filter(|drill| !drill.error.is_empty())?;
-        let volume = &status.volume;
+        let volume = Some(&status.volume).filter(|volume| !state.is_secondary_copy(volume))?;
         let block = state.known_volume(&volume.key())?.policy.filter(|block| block.policy.uses_scratch() && !block.job.stop)?;
         let found = finding(volume, &block.job.id, Kind::DrillFailed, Severity::Warning, &format!("The restore drill of {volume} failed"))
             .cause("Its backups may not be restorable; floe volume status shows why.")

@@ -20,6 +20,7 @@ mod fallback;
 mod names;
 mod overlap;
 pub(crate) mod reschedule;
+mod roles;
 pub(crate) mod rollout;
 mod updates;
 
@@ -259,6 +260,7 @@ fn remove_surplus<'a>(inputs: &Inputs<'a>, count: u32, holders: &mut IndexHolder
     let is_done = |a: &Allocation| inputs.job.job_type == JobType::Batch && a.ran_successfully();
     let mut order: Vec<&Allocation> = holders.iter().filter(|a| !is_done(a)).collect();
     order.sort_by_key(|a| (class::keep_priority(a), is_current(a, inputs.job), std::cmp::Reverse(a.index()), a.id.clone()));
+    order = roles::surplus(inputs, &order, count).unwrap_or(order);
     order.truncate(surplus);
     holders.remove(&order.iter().map(|a| &a.id).collect());
     // Skip allocations that await rescheduling, which are already stopped.

@@ -42,7 +42,9 @@ pub(super) fn plan<'a>(
     }
     // Replace failed and unhealthy allocations first, so that a second bad version takes down no healthy instance.
     destructive.sort_by_key(|(a, _)| (!a.is_terminal() && !a.is_unhealthy(), a.index(), a.id.clone()));
-    let deferred = destructive.len().saturating_sub(budget) as u64;
+    let outdated = destructive.len();
+    let budget = super::roles::limit(inputs, &mut destructive, budget).min(destructive.len());
+    let deferred = (outdated - budget) as u64;
     result.held_back += deferred;
     result.deferred_destructive += deferred;
     destructive.truncate(budget);

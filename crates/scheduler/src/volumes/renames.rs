@@ -62,6 +62,10 @@ fn existing_copy<'a>(view: &'a State, pending: PendingAlloc<'_>, volume: &DataVo
     if volume.mobility(pending.group) != Mobility::Pinned {
         return None;
     }
+    // The other members are cloned from the first.
+    if pending.group.is_replicated_database() && alloc_index(pending.name) > Some(0) {
+        return None;
+    }
     let mut claims = view.volume_claims().filter(|claim| claim.namespace == job.namespace && volume.matches(claim)).peekable();
     let first = claims.next()?;
     if first.job_id.is_empty() && view.node(&first.node_id).is_some() && claims.peek().is_none() {

@@ -13,6 +13,7 @@ mod disconnect;
 mod drain;
 mod evidence;
 mod failed_updates;
+mod failover;
 mod golden;
 mod large_jobs;
 mod multiregion;

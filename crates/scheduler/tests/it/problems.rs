@@ -85,8 +85,13 @@ impl Cluster {
     /// Reports an allocation as running, with its check's output if that fails.
     fn report(&mut self, alloc: &Allocation, failure: Option<&str>) {
         let status = if failure.is_some() { CheckStatus::Critical } else { CheckStatus::Passing };
-        let check =
-            CheckState { name: "alive".to_owned(), service: "shop".to_owned(), status, output: failure.unwrap_or_default().to_owned() };
+        let check = CheckState {
+            role: None,
+            name: "alive".to_owned(),
+            service: "shop".to_owned(),
+            status,
+            output: failure.unwrap_or_default().to_owned(),
+        };
         let health = AllocDeploymentStatus { healthy: Some(true), timestamp: self.world.now, ..AllocDeploymentStatus::default() };
         let task = TaskState { state: TaskPhase::Running, started_at: self.world.now, ..TaskState::default() };
         let update = AllocUpdate {

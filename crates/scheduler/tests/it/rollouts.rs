@@ -89,7 +89,7 @@ pub(crate) fn promote(w: &mut World) -> bool {
     matches!(apply_action(w, DeploymentAction::Promote(Vec::new())), Outcome::Deployment { .. })
 }
 
-fn set_drain(w: &mut World, node: &str, is_on: bool) {
+pub(crate) fn set_drain(w: &mut World, node: &str, is_on: bool) {
     let (node, meta) = (node.into(), Default::default());
     w.run(Command::Drain(Box::new(match is_on {
         true => DrainChange::Begin { node, deadline: Nanos::from_hours(100), ignore_system_jobs: false, meta },

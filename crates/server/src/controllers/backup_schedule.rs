@@ -46,7 +46,7 @@ fn due(state: &State, now: Timestamp) -> Vec<(VolumeRef, VolumePolicy, Timestamp
         let time = due_backup(&schedule, Timestamp(policy.job.submit_time), state.volume_status(&key).map(|status| &**status), now)?;
         (state.operation_on(&key).is_none() && state.volume_hold(&key).is_none()).then_some((volume, policy, time))
     };
-    let mut due: Vec<_> = state.volume_policies().into_iter().filter_map(select).collect();
+    let mut due: Vec<_> = state.due_policies().into_iter().filter_map(select).collect();
     due.sort_by_cached_key(|(volume, ..)| state.volume_status(&volume.key()).map(|status| status.last_attempt));
     due.truncate((MAX_RUNNING_OPERATIONS / 2).saturating_sub(state.running_data_operations().count()));
     due

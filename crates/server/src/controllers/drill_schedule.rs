@@ -5,7 +5,10 @@ use crate::core::{
     Server,
     volume_operations::{drills, propose, repository},
 };
-use floe_control::{cron::Schedule, volumes::schedule::due_drill};
+use floe_control::{
+    cron::Schedule,
+    volumes::schedule::{due_drill, is_archive_drill_due},
+};
 use floe_model::{
     Timestamp,
     backup_policy::DATABASES_SINCE,
@@ -26,7 +29,13 @@ impl Controller for DrillSchedule {
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
         let state = server.view();
-        for (volume, block) in state.volume_policies() {
+        for (volume, block) in state.due_policies() {
+            if is_archive_due(&server.view(), &volume, &block, server.now()) {
+                let started =
+                    propose(server, DataChange::start(vec![drills::of_archive(&state, &volume, &block, server.now())], false)).await;
+                started.map_err(|error| format!("failed to start a drill of the archive of {volume}: {error}"))?;
+                continue;
+            }
             let Some(scheduled_for) = due(&server.view(), &volume, &block, server.now()) else { continue };
             // An operation that starts with an error records it.
             let failed = |error| vec![DataOperation { error, ..drills::drill_of(&volume, &block) }];
@@ -42,8 +51,22 @@ impl Controller for DrillSchedule {
 fn due(state: &State, volume: &VolumeRef, block: &VolumePolicy, now: Timestamp) -> Option<Timestamp> {
     let schedule = Schedule::parse(&block.policy.drills().filter(|_| !block.job.stop)?).ok()?;
     let time = due_drill(&schedule, Timestamp(block.job.submit_time), state.volume_status(&volume.key())?, now)?;
+    is_free(state, volume).then_some(time)
+}
+
+/// An archive cannot be drilled before its first base backup.
+fn is_archive_due(state: &State, volume: &VolumeRef, block: &VolumePolicy, now: Timestamp) -> bool {
+    let has_begun = || {
+        let groups = floe_control::databases::groups_of(state, &block.job, now).into_iter().filter(|group| group.task_group == block.group);
+        groups.filter_map(|group| group.archive).any(|archive| !archive.from.is_never() && archive.error.is_empty())
+    };
+    let is_due = || state.volume_status(&volume.key()).is_some_and(|status| is_archive_drill_due(status));
+    block.policy.archive && !block.job.stop && is_due() && state.has_archive(volume) && has_begun() && is_free(state, volume)
+}
+
+fn is_free(state: &State, volume: &VolumeRef) -> bool {
     let is_busy = state.running_data_operations().any(|other| other.kind == OperationKind::Drill && other.volume.node_id == volume.node_id);
-    (state.node(&volume.node_id)?.takes_scratch_tasks() && !is_busy && state.operation_on(&volume.key()).is_none()).then_some(time)
+    state.node(&volume.node_id).is_some_and(|node| node.takes_scratch_tasks()) && !is_busy && state.operation_on(&volume.key()).is_none()
 }
 
 async fn plan(server: &Server, state: &State, volume: &VolumeRef, block: &VolumePolicy) -> Result<Vec<DataOperation>, String> {

@@ -7,6 +7,7 @@ mod consoles;
 mod control_loop;
 mod controller;
 mod csi;
+mod databases;
 mod drill_schedule;
 mod driver;
 pub mod floating_ip;
@@ -53,6 +54,7 @@ impl Server {
         one(server, |_| gc::GarbageCollector::default());
         one(server, autopilot::Membership::new);
         one(server, |_| rotation::Rotation);
+        one(server, |_| databases::Databases::default());
         one(server, |_| key_decryption::Decrypter);
         one(server, |_| keyring::Maintainer);
         each(server, snapshots::SnapshotAgent::targets, snapshots::SnapshotAgent::new);

@@ -32,6 +32,7 @@ mod eval_admin;
 mod evals;
 mod events;
 mod exec;
+mod failover;
 mod files;
 mod gc;
 mod grant;

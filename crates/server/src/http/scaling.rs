@@ -158,6 +158,9 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     let stored = ctx.server()?.view().job(&ctx.job_key(&id)).filter(|_| count.is_some()).map(|job| (**job).clone());
     if let Some(mut job) = stored {
+        if job.group(&group).is_some_and(|own| own.is_replicated_database() && own.count != count) {
+            return Err(Failure::bad(format!("group {group:?} is a replicated database: change its count in the job, or stop the job")));
+        }
         job.task_groups.iter_mut().filter(|scaled| scaled.name == group).for_each(|scaled| scaled.count = count);
         warnings.extend(super::volumes::second_writers(ctx, &job).await?);
     }

@@ -8,6 +8,7 @@ mod ca;
 mod catalog;
 mod connect;
 pub(crate) mod csi;
+mod databases;
 mod desired;
 mod disks;
 mod enroll;
@@ -107,6 +108,7 @@ pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
         .route(rpc::CATALOG_APPLIED, post(withdrawal::applied))
         .route(rpc::WITHDRAWN, post(withdrawal::wait))
         .route(rpc::PREDECESSOR, post(predecessors::find))
+        .route(rpc::DATABASE, post(databases::handle))
         .route(rpc::INGRESS, post(ingress::sync))
         .route(rpc::MAY_CONNECT, post(connect::may_connect))
         .merge(connect::router(&agent))

@@ -40,6 +40,7 @@ pub(crate) async fn restore(config: &Settings, paths: &NodePaths, network: Optio
 pub(super) fn backends_by_address(catalog: &Catalog, addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<(Ipv4Addr, Vec<Backend>)> {
     let backends = |address| {
         let mut usable = catalog.instances_at(address).filter(|instance| backend(instance).is_some()).collect();
+        floe_catalog::primaries::keep_latest(&mut usable);
         catalog.prefer_reachable(&mut usable);
         let declared: BTreeSet<u16> =
             catalog.instances_at(address).filter_map(|instance| Some(instance.routing.as_ref()?.service_port)).collect();

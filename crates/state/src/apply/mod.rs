@@ -11,6 +11,7 @@ mod ca_rotation;
 mod children;
 mod clock;
 mod csi;
+mod databases;
 mod deployments;
 mod disconnect;
 mod drain;
@@ -140,6 +141,7 @@ impl Writer<'_> {
             Command::Acl(change) => self.acl(change),
             Command::Auth(change) => self.auth(change),
             Command::Lock(change) => self.lock(change),
+            Command::Database(change) => Ok(self.change_database(change)),
             Command::Replication(change) => self.replicate(change),
             Command::Problems(change) => Ok(self.change_problems(change)),
             Command::Uploads(change) => Ok(self.change_uploads(change).map(|()| Outcome::Done)?),

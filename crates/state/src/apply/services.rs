@@ -62,13 +62,14 @@ impl Writer<'_> {
         let should_run = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
         let node = self.state.node(&alloc.node_id).filter(|_| should_run);
         let current: Vec<_> = self.state.services_of_alloc(&alloc.id).cloned().collect();
-        let DesiredServices { by_id: registrations, lacks_values } =
+        let DesiredServices { by_id: mut registrations, lacks_values } =
             node.map(|node| desired(alloc, node, version, &current)).unwrap_or_default();
         // After an in-place update, keep the old registrations until the client reports the new interpolated values. Do not wait for an
         // older client, which never reports any.
         if lacks_values && version >= DYNAMIC_SERVICES && (alloc.alloc_modify_index == self.index || !alloc.service_values.is_empty()) {
             return;
         }
+        self.order_primaries(alloc, &current, &mut registrations);
         for old in &current {
             if !registrations.contains_key(&old.id) {
                 self.remove_service(&service_key(old));
@@ -87,6 +88,23 @@ impl Writer<'_> {
                 }
             }
             self.put_service(service);
+        }
+    }
+
+    /// Notes since when the allocation is the primary of its services, so that the nodes follow the latest of two.
+    fn order_primaries(
+        &self,
+        alloc: &Allocation,
+        current: &[Arc<ServiceRegistration>],
+        desired: &mut BTreeMap<String, ServiceRegistration>,
+    ) {
+        for service in desired.values_mut() {
+            let Some(routing) = service.routing.as_mut().filter(|routing| routing.primary_since.is_some()) else { continue };
+            if self.state.is_deposed(alloc) {
+                service.status = Some(CheckStatus::Critical);
+            }
+            let earlier = current.iter().find(|old| old.id == service.id).and_then(|old| old.routing.as_ref()?.primary_since);
+            routing.primary_since = (service.status == Some(CheckStatus::Passing)).then(|| earlier.unwrap_or(self.index));
         }
     }
 
@@ -155,7 +173,9 @@ fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<Service
             let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
             let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
             let route = if version >= DEFAULT_SERVICE_PORT { Routing::of } else { Routing::of_version_13 };
-            registration.routing = route(alloc, node, group, &service).map(Box::new);
+            // `order_primaries` puts in the index.
+            let primary_since = service.follows_primary().then_some(0);
+            registration.routing = route(alloc, node, group, &service).map(|routing| Box::new(Routing { primary_since, ..routing }));
             registration.connect = service.connect.as_ref().map(|_| {
                 let address = node.attributes.get(RPC_ADDRESS_ATTRIBUTE).cloned().unwrap_or_default();
                 Box::new(ConnectNode { id: node.id.clone(), address, port: target_port(alloc, &service.name).unwrap_or(0) })

@@ -198,7 +198,8 @@ impl Writer<'_> {
             && (source.name != target.name || self.state.data_id(&source.key()).is_some());
         let id = match operation.kind {
             OperationKind::Move => self.state.data_id(&source.key()).unwrap_or_default().to_owned(),
-            _ if is_copy => self.ids.next_uuid(),
+            // The backup may be another member's, which keeps its identity.
+            _ if is_copy || !self.state.database_copies(source).is_empty() => self.ids.next_uuid(),
             _ => String::new(),
         };
         // Unlike a counter, the time also grows across the restore of a snapshot.

@@ -249,8 +249,10 @@ impl Writer<'_> {
                 replaced.operation_id.clone_from(&operation.id);
                 replaced.time = now;
             }
-            self.edit_status(&target, |status| (status.restored, status.replaced) = (restored, operation.replaced.clone()));
+            self.edit_shared_status(&target, |status| (status.restored, status.replaced) = (restored.clone(), None));
+            self.edit_status(&target, |status| status.replaced.clone_from(&operation.replaced));
             self.locate_copy(&target);
+            self.seed_from_restore(&target);
         }
         self.remove_hold(&target.key());
         operation.is_committed = true;
@@ -310,14 +312,22 @@ impl Writer<'_> {
         self.put(VolumeBackupStatus { volume: volume.lasting(), ..status });
     }
 
+    /// Changes the status of a volume, and of the other copies of its database, so that its history outlasts a failover.
+    fn edit_shared_status(&mut self, volume: &VolumeRef, edit: impl Fn(&mut VolumeBackupStatus)) {
+        let others = self.state.database_copies(volume).into_iter().filter(|other| other.key() != volume.key());
+        others.chain([volume.clone()]).for_each(|copy| self.edit_status(&copy, &edit));
+    }
+
     fn record_attempt(&mut self, volume: &VolumeRef, scheduled_for: Timestamp) {
         let now = self.now;
-        self.edit_status(volume, |status| (status.last_attempt, status.last_scheduled) = (now, status.last_scheduled.max(scheduled_for)));
+        self.edit_shared_status(volume, |status| {
+            (status.last_attempt, status.last_scheduled) = (now, status.last_scheduled.max(scheduled_for))
+        });
     }
 
     fn record_failure(&mut self, volume: &VolumeRef, error: &str, phase: Option<OperationPhase>) {
         let now = self.now;
-        self.edit_status(volume, |status| {
+        self.edit_shared_status(volume, |status| {
             (status.last_attempt, status.failures, status.error) = (now, status.failures.saturating_add(1), truncated(error));
             status.failed_phase = phase;
         });
@@ -328,9 +338,12 @@ impl Writer<'_> {
         if self.state.known_volume(&operation.volume.key()).is_none() {
             return;
         }
-        self.edit_status(&operation.volume, |status| {
+        self.edit_shared_status(&operation.volume, |status| {
             let drill = status.drill.get_or_insert_default();
             drill.last_attempt = operation.end_time;
+            if operation.archive.is_some() {
+                drill.archive_attempt = Some(operation.end_time);
+            }
             if operation.status != OperationStatus::Canceled {
                 drill.error.clone_from(&operation.error);
             }
@@ -352,9 +365,9 @@ impl Writer<'_> {
             dump: operation.dump.clone(),
             warning: operation.warning.clone(),
         };
-        self.edit_status(&operation.volume, |status| {
+        self.edit_shared_status(&operation.volume, |status| {
             (status.size_bytes, status.size_time, status.last_attempt) = (record.bytes, record.end_time, record.end_time);
-            (status.last_backup, status.failures, status.error, status.failed_phase) = (Some(record), 0, String::new(), None);
+            (status.last_backup, status.failures, status.error, status.failed_phase) = (Some(record.clone()), 0, String::new(), None);
         });
     }
 

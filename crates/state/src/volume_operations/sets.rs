@@ -25,7 +25,10 @@ impl DataChange {
             _ => &[],
         };
         operations.iter().any(|operation| {
-            operation.is_for_upgrade || operation.volume.is_csi() || operation.target.as_ref().is_some_and(VolumeRef::is_csi)
+            operation.is_for_upgrade
+                || operation.archive.is_some()
+                || operation.volume.is_csi()
+                || operation.target.as_ref().is_some_and(VolumeRef::is_csi)
         })
     }
 }

@@ -243,7 +243,10 @@ pub(super) async fn load(
         let mut warnings = Vec::new();
         if restore.phase == Phase::Prepared {
             let load = load.ok_or("the backup is a dump, but there is no load command")?;
-            warnings.push(feed(repository, &restore.snapshot, load, run).await?);
+            warnings.push(match restore.snapshot.as_str() {
+                "" => run(load.into()).await?,
+                snapshot => feed(repository, snapshot, load, run).await?,
+            });
         }
         if let Some(check) = check {
             warnings.push(run(check.into()).await?);

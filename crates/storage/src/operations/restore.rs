@@ -11,6 +11,7 @@ use super::{
 };
 use crate::disk::Space;
 use floe_api::rpc::StepResult;
+use floe_model::backup_policy::Database;
 use floe_restic::{Repository, VolumeLabels};
 use std::{os::unix::fs::MetadataExt, path::Path};
 
@@ -28,6 +29,12 @@ pub(super) async fn prepare(
     let loaded = journal.clone();
     let restore = match blocking(move || loaded.load::<Restore>()).await? {
         Some(restore) => restore,
+        // The scratch task fills the directory from an archive.
+        None if snapshot.is_empty() => {
+            let (place, journal) = (place.clone(), journal.clone());
+            let labels = VolumeLabels { dump: Database::Postgres.to_string(), ..VolumeLabels::default() };
+            blocking(move || begin(&place, &journal, String::new(), labels, is_drill)).await?
+        }
         None => {
             let found = control.cancellable(async { repository.snapshot(snapshot).await.map_err(|error| error.to_string()) }).await?;
             let labels = floe_restic::labels_of(&found).ok_or_else(|| format!("snapshot {snapshot} is not a backup of a volume"))?;

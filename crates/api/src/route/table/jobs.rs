@@ -49,6 +49,15 @@ routes! {
     JobSummary(id): Get "/v1/job/{id*}/summary", Namespace(Cap::ReadJob), Server,
         () => model::job::JobSummary, [blocking], jobs::summary(id).await;
 
+    /// Read the role and lag of each instance in the groups with roles, and the state of the archives.
+    JobFailover(id): Get "/v1/failover/{id*}", Namespace(Cap::ReadJob), Server,
+        () => Vec<model::managed_database::ReplicatedGroup>, [], failover::status(id).await;
+
+    /// Ask a database's primary to hand over, copy a standby again, or force a member to become the primary. The last two also need
+    /// `host-volume-delete`.
+    ChangeFailover(id): Put "/v1/failover/{id*}", Namespace(Cap::AllocLifecycle), Server,
+        types::FailoverRequest => Vec<model::managed_database::ReplicatedGroup>, [], failover::act(id).await;
+
     /// Read the version history. `diffs` adds the changes between versions, or from `diff_version` or `diff_tag`.
     JobVersions(id): Get "/v1/job/{id*}/versions", Namespace(Cap::ReadJob), Server,
         () => types::JobVersionsResponse, [blocking, query("diffs:bool diff_version:int diff_tag")], jobs::versions(id).await;

@@ -113,5 +113,9 @@ fn describe(app: &AppStatus) -> View {
         let nodes = or_dash(&volume.nodes.join(","));
         row![volume.name, volume.job_id, or_dash(&volume.path), nodes, releases, backup(volume.last_backup_time), drill]
     });
-    keys.without_empty_values().then(jobs.titled_if_any("Jobs")).then(volumes.titled_if_any("Data"))
+    let replicated: Vec<_> = app.jobs.iter().flat_map(|job| job.replicated.clone()).collect();
+    keys.without_empty_values()
+        .then(jobs.titled_if_any("Jobs"))
+        .then(super::failover::sections(&replicated))
+        .then(volumes.titled_if_any("Data"))
 }

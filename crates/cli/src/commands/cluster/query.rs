@@ -34,7 +34,7 @@ pub(super) async fn running_cluster(client: &ApiClient, region: String) -> anyho
     let found: Vec<Option<(Node, StringMap)>> = requests.try_collect().await?;
     let (nodes, attributes): (Vec<Node>, Vec<StringMap>) = found.into_iter().flatten().unzip();
     let attributes = nodes.iter().zip(attributes).filter(|(node, _)| node.is_live()).map(|(node, all)| (node.name.clone(), all)).collect();
-    Ok((RunningCluster { region: Some(region), servers, nodes }, attributes))
+    Ok((RunningCluster { primaries: std::collections::BTreeSet::new(), region: Some(region), servers, nodes }, attributes))
 }
 
 /// The region of the agent itself, whichever region the client selects.
@@ -105,4 +105,12 @@ pub(super) fn to_node(stub: NodeListStub, node: &floe_model::Node) -> Node {
         version: stub.version,
         status: stub.status,
     }
+}
+
+/// The IDs of the nodes on which the primary of a replicated service runs.
+pub(super) fn nodes_of_primaries(allocs: &[floe_api::types::AllocationListStub]) -> std::collections::BTreeSet<String> {
+    use floe_model::role::MemberRole;
+    let primaries =
+        allocs.iter().filter(|alloc| !alloc.client_status.is_terminal() && MemberRole::of(&alloc.checks) == Some(MemberRole::Primary));
+    primaries.map(|alloc| alloc.node_id.to_string()).collect()
 }

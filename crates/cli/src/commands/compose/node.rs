@@ -91,7 +91,9 @@ fn ports(job: &Job) -> impl Iterator<Item = &Port> {
 
 /// The existing volumes of the jobs, except for read-only copies of the project's files.
 fn data<'a>(jobs: &[Job], running: &'a Running) -> Vec<&'a VolumeLocation> {
-    let all = || jobs.iter().chain(running.jobs.iter().filter(|old| jobs.iter().any(|job| job.id == old.id)));
+    // The copies of a replicated database are on several nodes, and do not tie the project to one.
+    let is_local = |job: &&Job| !job.task_groups.iter().any(floe_model::TaskGroup::is_replicated_database);
+    let all = || jobs.iter().chain(running.jobs.iter().filter(|old| jobs.iter().any(|job| job.id == old.id))).filter(is_local);
     let mut names: BTreeSet<_> = all().flat_map(mounted_volumes).filter(|name| !name.contains("_path.")).collect();
     names.extend(floe_model::stage::written_volumes(all()).into_iter().map(|volume| volume.name));
     // The volume of a removed replica is used again when the service grows.

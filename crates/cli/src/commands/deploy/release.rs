@@ -122,7 +122,7 @@ impl Deploy<'_> {
     fn steps(&self) -> Query {
         let flags = [("create_volumes", self.global.stage.is_some()), ("ignore_errors", self.args.ignore_errors)];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, true.to_string()));
-        let values = [("upgrade", &self.args.upgrade), ("from", &self.args.from)]
+        let values = [("upgrade", &self.args.upgrade), ("from", &self.args.from), ("at", &self.args.at)]
             .into_iter()
             .filter_map(|(name, value)| Some((name, value.clone()?)));
         values.chain(flags).collect()
@@ -139,6 +139,9 @@ impl Deploy<'_> {
         };
         if sources.len() > MAX_RELEASE_JOBS || serde_json::to_vec(&request)?.len() > floe_api::MAX_JOB_BODY_BYTES {
             return Ok(Attempt::Impossible("the file is too large for one"));
+        }
+        if args.at.is_some() {
+            crate::commands::failover::check_knows_archives(client).await?;
         }
         let planned = match client.call(endpoint::PlanRelease, query, &request).await {
             Err(error) if error.is_unsupported() => return Ok(Attempt::Impossible("not all servers are upgraded")),

@@ -138,6 +138,12 @@ async fn restore_and_report(client: &ApiClient, lost: &LostVolume, started: &Sta
         }
         Err(error) => {
             output::error(&error);
+            if lost.has_archive {
+                let (namespace, name) = (&lost.volume.namespace, &lost.volume.name);
+                output::note(&format!(
+                    "If its archive is lost, floe volume restore -namespace {namespace} -to-node NODE {name} restores its last dump."
+                ));
+            }
             false
         }
     }
@@ -151,7 +157,8 @@ async fn start(client: &ApiClient, lost: &LostVolume, started: &mut BTreeMap<Str
     let volume = &lost.volume;
     let request = VolumeRestoreRequest {
         volume: VolumeSelector { name: volume.name.clone(), kind: volume.kind.to_string(), node: volume.node_id.to_string() },
-        snapshot_id: lost.snapshot_id.clone(),
+        snapshot_id: if lost.has_archive { String::new() } else { lost.snapshot_id.clone() },
+        at: if lost.has_archive { "latest" } else { "" }.to_owned(),
         target_node: lost.target_node_id.to_string(),
         ..VolumeRestoreRequest::default()
     };

@@ -233,7 +233,8 @@ async fn fence(client: &ApiClient, id: &str) -> anyhow::Result<()> {
 }
 
 async fn await_start(client: &ApiClient, job: &Job, dead: &NodeId) -> anyhow::Result<()> {
-    let wanted: u32 = job.task_groups.iter().map(floe_model::TaskGroup::count).sum();
+    // The lost member of a replicated database may have no node until its machine is replaced, and the others do without it.
+    let wanted: u32 = job.task_groups.iter().map(|group| group.count().saturating_sub(group.is_replicated_database().into())).sum();
     let (started, mut has_said) = (Instant::now(), false);
     loop {
         let allocs = client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await?.value;

@@ -37,9 +37,24 @@ impl<'a> Plan<'a> {
             let VolumeOverview { namespace, volume, jobs, .. } = lost;
             let client = client.in_namespace(namespace.as_str());
             let failure = || format!("the node was not revoked: plan the restore of volume {:?}", volume.name);
-            let request =
-                VolumeRestoreRequest { volume: selector(lost), target_node: target.id.to_string(), dry_run: true, ..Default::default() };
+            let users = jobs.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+            if !lost.main_copy.is_empty() {
+                rows.push(row![namespace, volume.name, users, plan.add_member(lost)]);
+                continue;
+            }
+            let at = if lost.archive.as_ref().is_some_and(|archive| !archive.from.is_never()) { "latest" } else { "" }.to_owned();
+            let request = VolumeRestoreRequest {
+                volume: selector(lost),
+                target_node: target.id.to_string(),
+                at,
+                dry_run: true,
+                ..Default::default()
+            };
             let backup = match client.call(endpoint::RestoreVolume, &[], &request).await {
+                Ok(_) if !request.at.is_empty() => {
+                    plan.restores.push((client, VolumeRestoreRequest { dry_run: false, ..request }));
+                    "the end of its archive".to_owned()
+                }
                 Ok(planned) => {
                     let planned = planned.value;
                     if covered.insert(planned.snapshot_id.clone()) {
@@ -53,10 +68,23 @@ impl<'a> Plan<'a> {
                 }
                 Err(error) => return Err(error).with_context(failure),
             };
-            rows.push(row![namespace, volume.name, jobs.iter().map(ToString::to_string).collect::<Vec<_>>().join(","), backup]);
+            rows.push(row![namespace, volume.name, users, backup]);
         }
         plan.table = table(["Namespace", "Volume", "Jobs", "Backup"], rows, |row| row).or("The node has no volume to restore");
         Ok(plan)
+    }
+
+    /// Records a member of a replicated database, and returns its cell in the table. The other members have later commits than any
+    /// backup, so nothing is restored; the node's revocation lets an empty member start.
+    fn add_member(&mut self, lost: &VolumeOverview) -> &'static str {
+        if lost.has_primary {
+            return "copied from the primary, once a node without a member is ready";
+        }
+        self.unsaved.push(format!(
+            "{}/{}: the database has no primary; floe failover force goes on from another member, and floe volume restore from a backup",
+            lost.namespace, lost.volume.name
+        ));
+        "NOT RESTORED: the database has no primary"
     }
 
     /// Records a volume whose restore the servers refuse. Returns its cell in the table.

@@ -24,6 +24,7 @@ pub(super) async fn provide_volumes(
     if let Some(volume) = &args.upgrade {
         upgraded = upgrade::run(client, request, query, volume, args).await?;
     }
+    anyhow::ensure!(args.at.is_none(), "-at needs a deploy that the servers run as one release");
     if args.dry_run {
         return Ok(None);
     }

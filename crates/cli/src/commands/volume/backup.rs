@@ -87,12 +87,16 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         }
         None => args.backup.clone().unwrap_or_default(),
     };
+    if args.at.is_some() {
+        crate::commands::failover::check_knows_archives(client).await?;
+    }
     let query = operation::load_query(args.ignore_errors);
     let mut request = VolumeRestoreRequest {
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
         only: args.only || (compat::keeps_old(Behaviour::RestoreOfSet) && !args.undo),
         undo: args.undo,
+        at: args.at.clone().unwrap_or_default(),
         snapshot_id,
         in_place: true,
         target_name: args.to.clone().unwrap_or_default(),
@@ -100,12 +104,13 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         dry_run: true,
         ..VolumeRestoreRequest::default()
     };
-    let offers_set = !args.yes && !args.undo && !request.only && args.to.is_none() && std::io::stdin().is_terminal();
+    let offers_set = !args.yes && !args.undo && !request.only && args.to.is_none() && args.at.is_none() && std::io::stdin().is_terminal();
     if offers_set {
         name_whole_set(client, &mut request).await?;
     }
     let planned = client.call(endpoint::RestoreVolume, &query, &request).await?.value;
-    let effects: Vec<String> = operation::with_sets(std::slice::from_ref(&planned)).iter().filter_map(replacement).collect();
+    let effects: Vec<String> =
+        operation::with_sets(std::slice::from_ref(&planned)).iter().filter_map(|part| replacement(part, args.at.is_some())).collect();
     if request.together.len() > rest.len() && !effects.is_empty() {
         output::note("These volumes were saved together. To restore only those that you name, add -only.");
     }
@@ -121,6 +126,10 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         let by_name = planned.together.iter().find(|other| other.target.as_ref().is_some_and(|target| target.name == *name));
         let by_id = || planned.together.iter().find(|other| other.source.as_ref().is_some_and(|s| s.volume_id.as_str().starts_with(name)));
         part.snapshot_id = by_name.or_else(by_id).map(|other| other.snapshot_id.clone()).unwrap_or_default();
+    }
+    // An age names a later time once the user has answered.
+    if args.at.is_some() && !planned.snapshot_time.is_never() {
+        request.at = planned.snapshot_time.to_string();
     }
     (request.snapshot_id, request.dry_run) = (planned.snapshot_id, false);
     let started = client.call(endpoint::RestoreVolume, &query, &request).await.map_err(start_error)?.value;
@@ -154,11 +163,15 @@ async fn name_whole_set(client: &ApiClient, request: &mut VolumeRestoreRequest) 
 }
 
 /// What a restore does to an existing volume; `None` if it replaces none.
-fn replacement(planned: &VolumeOperationDetails) -> Option<String> {
+fn replacement(planned: &VolumeOperationDetails, is_archive: bool) -> Option<String> {
     let (source, target) = operation::replaced(planned).zip(planned.target.as_ref())?;
-    let backup = format!("backup {} of {}", output::id(&planned.snapshot_id, false), time_and_age(planned.snapshot_time));
+    let backup = match is_archive {
+        true if planned.snapshot_time.is_never() => "the last state in its archive".to_owned(),
+        true => format!("its state at {}", time_and_age(planned.snapshot_time)),
+        false => format!("backup {} of {}", output::id(&planned.snapshot_id, false), time_and_age(planned.snapshot_time)),
+    };
     let effect = match operation::is_in_place(planned) {
-        true if planned.snapshot_id.is_empty() => "replaces its content with what it had before the last restore".to_owned(),
+        true if planned.snapshot_id.is_empty() && !is_archive => "replaces its content with what it had before the last restore".to_owned(),
         true => format!("replaces its content with {backup}. What was written since then is lost"),
         false => format!("starts them on node {} with {backup}. The present content stays behind as a stale copy", node_name(target)),
     };

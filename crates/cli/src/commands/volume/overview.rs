@@ -72,7 +72,8 @@ impl Query<'_> {
 
     /// Picks the volume to show: a current copy rather than a stale one. `None` if the query is left to the lookup of dynamic volumes.
     pub(super) fn to_show(self, all: &[VolumeOverview]) -> anyhow::Result<Option<&VolumeOverview>> {
-        self.only(prefer(prefer(self.matches(all), |found| !found.moved), is_dynamic))
+        let is_main_copy = |found: &VolumeOverview| found.main_copy.is_empty() || found.main_copy == found.volume.node_name;
+        self.only(prefer(prefer(prefer(self.matches(all), |found| !found.moved), is_main_copy), is_dynamic))
     }
 
     /// Picks the volume to delete. A name that a stale copy shares with another volume is ambiguous: if the stale copy won, repeating the
@@ -166,6 +167,8 @@ pub(super) fn data(found: &VolumeOverview, verbose: bool) -> View {
         ("Consistency", found.last_consistency),
         ("Backup Warning", found.last_warning),
         ("Backup Error", found.last_error),
+        ("Archive", found.archive.as_ref().map(crate::commands::failover::range).unwrap_or_default()),
+        ("Archive Error", found.archive.clone().unwrap_or_default().error),
         ("Last Drill", last_drill(found.drill.as_ref())),
         ("Drill Error", found.drill.clone().unwrap_or_default().error),
         ("Hold", found.hold),

@@ -12,6 +12,7 @@ use crate::{
 };
 use floe_model::{
     Job, Namespace, Node, Timestamp,
+    backup_policy::Database,
     data_step::{DataAction, DataStep},
     data_volume::DataVolume,
     release::JobRelease,
@@ -28,6 +29,8 @@ pub struct Rights {
     pub rigor: Rigor,
     /// Whether it has a management token.
     pub is_privileged: bool,
+    /// The time at which databases are taken from their archives, in place of their latest dumps, and the present time.
+    pub archive: Option<(Timestamp, Timestamp)>,
 }
 
 /// Where a new volume gets its content.
@@ -49,7 +52,7 @@ fn own_copies(state: &State, namespace: &Namespace, volume: &DataVolume) -> Vec<
             && known.volume.is_named_by(volume)
             && !known.is_stale()
     };
-    state.known_volumes().into_iter().filter(is_copy).collect()
+    state.known_volumes().into_iter().filter(|known| is_copy(known) && !state.is_secondary_copy(&known.volume)).collect()
 }
 
 /// Whether the namespace has the volume.
@@ -148,8 +151,12 @@ pub(super) fn fill(
         )));
     }
     let scratch = restore::loader(state, job, rights.rigor, backup, &planned.target)?;
+    let mut operation = DataOperation { scratch, ..planned.operation };
+    if let Some((time, now)) = rights.archive.filter(|_| backup.labels.dump == Database::Postgres.as_str()) {
+        restore::archive::redirect(state, &mut operation, backup, time, now)?;
+    }
     let mut step = DataStep::new(DataAction::Fill, planned.target);
-    (step.source, step.operation) = (Some(restore::origin(backup)), Some(DataOperation { scratch, ..planned.operation }));
+    (step.source, step.operation) = (Some(restore::origin(backup)), Some(operation));
     Ok(step)
 }
 

@@ -14,6 +14,7 @@ use floe_model::{
     backup_policy::{Database, PROBES_ATTRIBUTE},
     data_step::{DataAction, DataStatus, DataStep},
     data_volume::DataVolume,
+    ids::alloc_index,
     volume_operation::{DataOperation, VolumeKind, VolumeRef},
 };
 use floe_state::{State, known_volumes::KnownVolume};
@@ -25,6 +26,8 @@ pub struct Upgrade<'a> {
     job: &'a Job,
     group: &'a TaskGroup,
     successor: &'a Job,
+    /// The old volume of the first instance.
+    first: VolumeRef,
     /// The volume that has the data.
     pub source: KnownVolume,
     /// The volume that gets it.
@@ -60,7 +63,7 @@ pub fn find<'a>(state: &'a State, deploy: &'a Deploy, name: &str) -> Result<Upgr
     let (job, group, old) = found.ok_or_else(|| {
         format!("no running job dumps volume {name:?}: deploy its backup block with database first, or if it is upgraded, drop the flag")
     })?;
-    if group.count() != 1 {
+    if group.count() != 1 && !group.is_replicated_database() {
         return Err("the database has several instances".to_owned());
     }
     if old.is_csi {
@@ -82,16 +85,21 @@ pub fn find<'a>(state: &'a State, deploy: &'a Deploy, name: &str) -> Result<Upgr
     }
     let is_source =
         |known: &KnownVolume| known.volume.is_named_by(&old) && !known.is_stale() && known.users.iter().any(|user| user.job == job.key());
-    let mut source = state.known_volumes().into_iter().find(is_source).ok_or("the volume has no data")?;
+    let mut copies = state.known_volumes();
+    copies.retain(is_source);
+    // A replicated database is dumped on its primary. The first member gets the new volume, and the others copy that.
+    let is_first = |known: &&KnownVolume| known.users.iter().any(|user| alloc_index(&user.alloc_name) == Some(0));
+    let first = copies.iter().find(is_first).or(copies.first()).ok_or("the volume has no data")?.volume.clone();
+    let mut source = copies.into_iter().find(|known| !state.is_secondary_copy(&known.volume)).ok_or("the volume has no data")?;
     source.volume.namespace.clone_from(&deploy.namespace);
-    Ok(Upgrade { job, group, successor, source, target })
+    Ok(Upgrade { job, group, successor, first: VolumeRef { namespace: deploy.namespace.clone(), ..first }, source, target })
 }
 
 impl Upgrade<'_> {
     /// Where the new volume goes.
     pub fn place(&self) -> VolumeRef {
         let kind = if self.target.is_named { VolumeKind::Named } else { VolumeKind::Dynamic };
-        VolumeRef { kind, name: self.target.name.clone(), id: Default::default(), ..self.source.volume.clone() }
+        VolumeRef { kind, name: self.target.name.clone(), id: Default::default(), ..self.first.clone() }
     }
 
     /// The steps that a plan shows: what is stopped, and what is filled.
@@ -108,7 +116,8 @@ impl Upgrade<'_> {
         let node = capable_node(state, old, true).map_err(PlanError::Invalid)?;
         let backup = backup_of(old, self.source.policy.as_ref().filter(|block| block.job.namespace == deploy.namespace));
         let successor = with_mark(self.successor, &deploy.app);
-        let load = fill(state, &deploy.namespace, &future_backup(state, &backup), &self.target, node, Some(&successor), rights)?;
+        let first_node = capable_node(state, &self.first, true).map_err(PlanError::Invalid)?;
+        let load = fill(state, &deploy.namespace, &future_backup(state, &backup), &self.target, first_node, Some(&successor), rights)?;
         let mut fetch = DataStep::new(DataAction::Fetch, VolumeRef::default());
         fetch.jobs = self.fetch_jobs(state, deploy, node);
         let mut stop = DataStep::new(DataAction::StopWriters, old.clone());

@@ -105,3 +105,10 @@ pub fn salvage(policy: &BackupPolicy, group: &TaskGroup) -> Option<Vec<String>> 
 pub fn probe(policy: &BackupPolicy, group: &TaskGroup) -> Option<Vec<String>> {
     of_block(policy, group, "probe", &[])
 }
+
+/// The `load` command of a scratch task that recovers an archive. The task does that by itself, and writes its result to this file.
+pub fn await_recovery() -> Vec<String> {
+    let script =
+        r#"result=/dev/shm/floe-postgres/result; until [ -e $result ]; do sleep 1; done; [ ! -s $result ] || { cat $result >&2; exit 1; }"#;
+    ["sh", "-c", script].map(str::to_owned).into()
+}

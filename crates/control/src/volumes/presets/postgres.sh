@@ -99,7 +99,7 @@ locked_out() { md5_roles 'but pg_hba.conf accepts only SCRAM, so it cannot log i
 
 # What the app relies on, as sentences that read the same in every version.
 facts() {
-  ask "SELECT format('role %s can log in', to_json(rolname)) FROM pg_authid WHERE rolcanlogin
+  ask "SELECT format('role %s can log in', to_json(rolname)) FROM pg_authid WHERE rolcanlogin AND rolname <> 'floe_failover'
     UNION SELECT format('role %s has a password', to_json(rolname)) FROM pg_authid WHERE rolpassword IS NOT NULL AND NOT rolsuper
     UNION SELECT format('role %s is a member of %s', to_json(pg_get_userbyid(member)), to_json(pg_get_userbyid(roleid)))
       FROM pg_auth_members WHERE member >= 16384" &&
@@ -142,7 +142,7 @@ begin_dump() {
       FROM pg_tablespace WHERE oid >= 16384
     UNION ALL SELECT format('the dump lacks database %s, which accepts no connections', to_json(datname))
       FROM pg_database WHERE NOT datallowconn AND datname <> 'template0'
-    UNION ALL SELECT format('the dump lacks replication slot %s', to_json(slot_name)) FROM pg_replication_slots WHERE NOT temporary
+    UNION ALL SELECT format('the dump lacks replication slot %s', to_json(slot_name)) FROM pg_replication_slots WHERE NOT temporary AND NOT (slot_name ~ '^member_[0-9]$' AND to_regrole('floe_failover') IS NOT NULL)
     UNION ALL SELECT format('a load brings back subscription %s disabled', to_json(subname)) FROM pg_subscription WHERE subenabled")
   locked=$(locked_out)
   note "$lacking" && note "$locked"
@@ -248,6 +248,7 @@ salvage() {
 probe() {
   need psql pg_dumpall pg_dump pg_isready cat dd grep mktemp od rm sed sleep sort touch uniq
   [ -z "$(moved_log)" ] || fail "$(moved_log)"
+  [ -z "${FLOE_ARCHIVE:-}" ] || need pgbackrest
   export PGCONNECT_TIMEOUT=2
   # The first start restarts the server, so one failed login proves nothing.
   for _ in 1 2; do
@@ -278,6 +279,8 @@ pin_functions() {
 # A role of the first start is reset instead of created, and the superuser stays as it is. What --clean would drop is gone already.
 edit_global() {
   case $1 in
+    # The members of a replicated database get this role, with their own password, when they start.
+    'CREATE ROLE floe_failover;' | 'ALTER ROLE floe_failover WITH '*) echo ;;
     "CREATE ROLE $superuser;" | "ALTER ROLE $superuser WITH "* | 'DROP ROLE '* | 'DROP DATABASE '*) echo ;;
     # A tablespace's directory is missing from the new volume, or goes away with the scratch task.
     'CREATE TABLESPACE '*) echo && rest=${1#* * } && note "the tables of tablespace ${rest%% OWNER *} are now on the volume" ;;

@@ -110,6 +110,8 @@ pub(super) fn copies(state: &State, like: &VolumeRef) -> Vec<KnownVolume> {
             && !(known.is_stale() && known.users.is_empty())
     };
     let mut found: Vec<KnownVolume> = state.known_volumes().into_iter().filter(is_copy).collect();
+    // The copies of a replicated database are one volume.
+    found.retain(|known| !state.is_secondary_copy(&known.volume));
     if found.iter().any(|known| !known.users.is_empty()) {
         found.retain(|known| !known.users.is_empty());
     }
@@ -148,7 +150,10 @@ pub fn choose_backup(
             || select::node(state, node).is_ok_and(|n| n.name == b.labels.node_name)
     };
     // A volume that has been moved finds the backups from before, but never those of another copy.
-    let follows_move = !has_several_copies && existing.as_ref().is_some_and(|v| state.volume_status(&v.key()).is_some_and(|s| s.took_over));
+    let has_moved = |volume: &VolumeRef| state.volume_status(&volume.key()).is_some_and(|status| status.took_over);
+    // Each dump of a replicated database is from the node that was its primary then.
+    let follows_move =
+        existing.as_ref().is_some_and(|volume| (!has_several_copies && has_moved(volume)) || !state.database_copies(volume).is_empty());
     if id.is_empty() && !node.is_empty() && !follows_move {
         backups.retain(|backup| is_from(backup, node));
     }

@@ -49,6 +49,12 @@ pub fn loader(
     };
     let (job, volume) = find(target).or_else(|| find(&original)).ok_or_else(|| {
         let advice = "deploy the database's job first, or read the dump with `floe volume dump`";
+        if backup.id.is_empty() {
+            return PlanError::Invalid(format!(
+                "namespace {namespace:?} has no job with a database on volume {:?}: deploy that first",
+                labels.name
+            ));
+        }
         PlanError::Invalid(format!(
             "backup {} is a dump, and namespace {namespace:?} has no job that could load it: {advice}",
             short(&backup.id)

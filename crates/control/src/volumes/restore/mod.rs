@@ -1,6 +1,7 @@
 //! Plans restores: which backup is read, where it is written, and what that may overwrite. The caller checks permissions, and asks the
 //! nodes whether volumes are empty.
 
+pub mod archive;
 mod choose;
 mod load;
 mod target;
@@ -72,6 +73,7 @@ pub struct Planned {
 pub fn plan(state: &State, namespace: &Namespace, (request, backup): &Part) -> Result<Planned, PlanError> {
     let (operation, target) = target::plan(state, namespace, request, backup)?;
     let current = target::current_volume(state, request, &origin(backup))?.map(|known| known.volume);
+    check_members(state, &operation)?;
     let operation = DataOperation {
         replaced: replaced_by(state, &operation),
         bytes: backup.labels.bytes,
@@ -79,6 +81,19 @@ pub fn plan(state: &State, namespace: &Namespace, (request, backup): &Part) -> R
         ..operation
     };
     Ok(Planned { operation, target, current })
+}
+
+/// The restore of one member replaces the whole database. A user who means to repair that member would lose all later commits.
+fn check_members(state: &State, operation: &DataOperation) -> Result<(), PlanError> {
+    let Some((key, index)) = state.database_on(&operation.volume).filter(|_| operation.stops_users()) else { return Ok(()) };
+    match state.database(&key).and_then(|row| row.leader()) {
+        Some(leader) if leader != index => Err(PlanError::Invalid(format!(
+            "{} is a standby's copy of a database that runs. To go back to the backup on all members, name no node. To copy the primary \
+             again, run floe failover rebuild, or floe node replace for a dead node",
+            operation.volume
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// The volume that a backup belongs to, if that still exists.
@@ -130,7 +145,9 @@ fn replaced_by(state: &State, restore: &DataOperation) -> Option<ReplacedData> {
 /// If no restore has kept its earlier data.
 pub fn undo(state: &State, namespace: &Namespace, selector: &Selector) -> Result<Vec<DataOperation>, PlanError> {
     let named = select::volume(state, namespace, selector, false)?;
-    let last = named.status.as_ref().and_then(|status| status.replaced.as_ref());
+    // The restored member may have become a standby since.
+    let of_members = state.database_copies(&named.volume).into_iter().find_map(|copy| state.volume_status(&copy.key())?.replaced.as_ref());
+    let last = named.status.as_ref().and_then(|status| status.replaced.as_ref()).or(of_members);
     let last = last.ok_or_else(|| PlanError::Invalid(format!("no restore has kept the earlier data of {}", named.volume)))?;
     let mut operations = Vec::new();
     for status in state.volume_statuses().filter(|status| status.volume.namespace == *namespace) {

@@ -34,6 +34,12 @@ pub(super) fn current_volume(state: &State, request: &Wish, origin: &VolumeRef) 
         return Ok(select::csi_volume(state, &origin.namespace, &origin.name));
     }
     let mut copies = copies(state, origin);
+    // A request that names a member's node means that member.
+    let members = copies.iter().flat_map(|known| state.database_copies(&known.volume));
+    let named = members.filter(|volume| select::is_node(&request.volume.node, &volume.node_name, volume.node_id.as_str()));
+    if let Some(known) = named.filter_map(|volume| state.known_volume(&volume.key())).next() {
+        return Ok(Some(known));
+    }
     let (selector, count) = (&request.volume, copies.len());
     let rank = |known: &KnownVolume| {
         let volume = &known.volume;
@@ -45,7 +51,11 @@ pub(super) fn current_volume(state: &State, request: &Wish, origin: &VolumeRef) 
     let best = copies.pop();
     let took_over = |known: &KnownVolume| known.status.as_ref().is_some_and(|status| status.took_over);
     match best {
-        Some(known) if rank(&known).contains(&true) || (count == 1 && took_over(&known)) => Ok(Some(known)),
+        Some(known)
+            if rank(&known).contains(&true) || !state.database_copies(&known.volume).is_empty() || (count == 1 && took_over(&known)) =>
+        {
+            Ok(Some(known))
+        }
         Some(known) if request.in_place && request.target_node.is_empty() => Err(PlanError::Invalid(format!(
             "the backup is from node {}, and {} is another copy: give the target node",
             origin.node_name, known.volume

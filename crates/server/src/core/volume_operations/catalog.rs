@@ -123,10 +123,15 @@ impl<'a> Catalog<'a> {
         let other_cluster = || self.lineage().iter().all(|b| b.id != chosen.id).then(|| format!("backup {id} is another cluster's"));
         let unsaved_data = || {
             let (volume, saved) = (volume?, chosen.labels.data_id.as_str());
-            let data = self.state.data_id(&volume.key()).filter(|data| !["", *data].contains(&saved))?;
+            let data = self.own_data(volume).filter(|data| !["", *data].contains(&saved))?;
             Some(format!("backup {id} is of other data than that of {volume}, whose data {} has no backup", short(data)))
         };
         unreadable(self.listing).or_else(other_cluster).or_else(|| self.mismatch(volume?, Some(chosen))).or_else(unsaved_data)
+    }
+
+    /// The identity that the volume's backups have. Those of a replicated database have that of whichever member was its primary.
+    fn own_data(&self, volume: &VolumeRef) -> Option<&str> {
+        self.state.data_id(&volume.key()).filter(|_| self.state.database_copies(volume).is_empty())
     }
 
     /// How `chosen`, or the lack of a backup, contradicts what the state knows about `volume`.
@@ -136,7 +141,7 @@ impl<'a> Catalog<'a> {
 
     /// Says so if `chosen` is of other data, although the volume's data has a backup.
     fn other_data(&self, volume: &VolumeRef, chosen: &SavedVolume) -> Option<String> {
-        let data = self.state.data_id(&volume.key()).filter(|data| !data.is_empty())?;
+        let data = self.own_data(volume).filter(|data| !data.is_empty())?;
         let is_of_data = |b: &&SavedVolume| b.state == BackupState::Complete && b.labels.data_id == data && b.labels.has_name_of(volume);
         let latest = self.backups.iter().rfind(is_of_data).filter(|_| !["", data].contains(&chosen.labels.data_id.as_str()))?;
         Some(format!("backup {} is of other data than that of {volume}, whose latest backup is {}", short(&chosen.id), short(&latest.id)))
@@ -146,9 +151,13 @@ impl<'a> Catalog<'a> {
     /// job has a block for that data, and then a backup stays if any of the namespace's blocks for the volume keeps it.
     pub(crate) fn expired(&self, now: Timestamp) -> Vec<String> {
         let mut grouped = BTreeMap::<_, Vec<&SavedVolume>>::new();
+        let replicated: Vec<_> = self.state.databases().map(|row| &row.key).filter(|key| key.is_replicated).collect();
         for backup in &self.backups {
             let l = &backup.labels;
-            let key = (self.is_own(l), &l.namespace, l.sort_and_name(), &l.node_name, parent_of(&l.job), &l.data_id);
+            // The members of a replicated database have one history.
+            let is_shared = replicated.iter().any(|key| key.job.namespace == *l.namespace && key.job.id == *l.job && key.volume == l.name);
+            let (node, data) = if is_shared { ("", "") } else { (l.node_name.as_str(), l.data_id.as_str()) };
+            let key = (self.is_own(l), &l.namespace, l.sort_and_name(), node, parent_of(&l.job), data);
             grouped.entry(key).or_default().push(backup);
         }
         let (blocks, mut histories, mut ids) = (self.state.backup_blocks(), Vec::new(), Vec::new());

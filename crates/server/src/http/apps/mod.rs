@@ -40,13 +40,15 @@ impl Row for Arc<App> {
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_selected = |app: &App| ctx.selects_namespace(&app.namespace) && ctx.matches_prefix(&app.name);
     let rows = |state: &State| Ok(state.apps().into_iter().filter(is_selected).map(Arc::new).collect());
-    ctx.list(TABLES, Order::Id, rows, |state, app: &Arc<App>| status::of(state, app)).await
+    let now = ctx.server()?.now();
+    ctx.list(TABLES, Order::Id, rows, move |state, app: &Arc<App>| status::of(state, app, now)).await
 }
 
 pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     let namespace = ctx.query.namespace();
+    let now = ctx.server()?.now();
     ctx.read_across(TABLES, "app", |state| {
-        let mut status = status::of(state, &state.app(&namespace, &name)?);
+        let mut status = status::of(state, &state.app(&namespace, &name)?, now);
         status.rollback_target = rollback_target(state, &namespace, &name).map_or(0, |release| release.number);
         Some((TABLES.iter().map(|table| state.table_index(*table)).max()?, status))
     })

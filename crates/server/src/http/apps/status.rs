@@ -12,7 +12,7 @@ use floe_state::{
 };
 use std::collections::BTreeSet;
 
-pub(super) fn of(state: &State, app: &App) -> AppStatus {
+pub(super) fn of(state: &State, app: &App, now: Timestamp) -> AppStatus {
     let app = &apps::current(state, app);
     let members = state.members(app);
     let latest = state.latest_release(&app.namespace, &app.name).map(|release| &**release);
@@ -25,7 +25,7 @@ pub(super) fn of(state: &State, app: &App) -> AppStatus {
     status.urls = floe_control::releases::urls(members.iter().copied().filter(|job| !job.stop)).into_iter().collect();
     status.release = latest.map_or(0, |release| release.number);
     status.release_status = latest.map(|release| release.status);
-    status.jobs = members.iter().map(|job| job_status(state, job)).collect();
+    status.jobs = members.iter().map(|job| job_status(state, job, now)).collect();
     let is_released = |job: &Job| latest.is_some_and(|release| release.specs().any(|spec| spec.id == job.id && !spec.stop));
     let is_stopped_site =
         |job: &&&Job| job.stop && is_released(job) && claimed_hostnames(job).next().is_some() && stopped_by(state, job).is_none();
@@ -65,10 +65,11 @@ fn oldest(times: impl Iterator<Item = Timestamp>) -> Timestamp {
     times.filter(|time| !time.is_never()).min().unwrap_or(Timestamp::NEVER)
 }
 
-fn job_status(state: &State, job: &Job) -> AppJob {
+fn job_status(state: &State, job: &Job, now: Timestamp) -> AppJob {
     let instances = health::verdict(state, job);
     let mut status = AppJob::default();
     status.id = job.id.clone();
+    status.replicated = crate::http::failover::groups_at(state, job, now, false);
     status.up = instances.up;
     // A system job wants the instances that are up, and at least one.
     status.wanted = if job.job_type.is_system() { instances.up.max(instances.wanted.min(1)) } else { instances.wanted };

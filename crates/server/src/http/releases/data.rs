@@ -2,6 +2,7 @@
 //! could take each step by hand.
 
 use super::rehearse;
+use crate::http::volume_backups::restore::archive_time;
 use crate::{
     core::volume_operations::{backup_of, catalog::Catalog, repository::configured},
     http::{
@@ -24,6 +25,7 @@ use floe_control::{
     },
     volumes::{presets::Rigor, restore::Wish},
 };
+use floe_model::Timestamp;
 use floe_model::{
     Namespace,
     acl::Capability,
@@ -45,6 +47,8 @@ struct Asked<'q> {
     from: Option<Namespace>,
     creates_volumes: bool,
     ignores_errors: bool,
+    /// The time to which `from` restores databases from their archives, and the present time.
+    at: Option<(Timestamp, Timestamp)>,
 }
 
 /// What a deploy does to its app's data.
@@ -77,10 +81,12 @@ impl<'q> Asked<'q> {
             from: text("from").map(Namespace::new),
             creates_volumes: flag("create_volumes")?,
             ignores_errors: flag("ignore_errors")?,
+            at: text("at").map(|at| Ok::<_, Failure>((archive_time(ctx, state, at)?, ctx.server()?.now()))).transpose()?,
         };
         match &asked.from {
             _ if asked.has_steps() && state.cluster_version() < DATA_STEPS_SINCE => Err(not_final("a release with data steps")),
             Some(from) if *from == "*" => Err(Failure::bad("-from names one namespace")),
+            None if asked.at.is_some() => Err(Failure::bad("-at is for -from")),
             None if asked.ignores_errors && asked.upgrade.is_none() => Err(Failure::bad("ignore_errors is for upgrade and from")),
             _ => Ok(asked),
         }
@@ -91,7 +97,11 @@ impl<'q> Asked<'q> {
     }
 
     fn rights(&self, ctx: &Ctx, otherwise: Rigor) -> Rights {
-        Rights { rigor: if self.ignores_errors { Rigor::IgnoreErrors } else { otherwise }, is_privileged: ctx.principal.is_operator() }
+        Rights {
+            rigor: if self.ignores_errors { Rigor::IgnoreErrors } else { otherwise },
+            is_privileged: ctx.principal.is_operator(),
+            archive: self.at.filter(|_| self.upgrade.is_none()),
+        }
     }
 
     fn upgrade<'a>(&self, state: &'a State, deploy: &'a Deploy) -> Result<Option<upgrade::Upgrade<'a>>, Failure> {

@@ -276,7 +276,7 @@ fn admit_job(ctx: &Ctx, operation: Operation, job: &mut Job, ahead: &mut State) 
 fn backups(state: &State, deploy: &Deploy) -> Result<Vec<ReleaseBackup>, Failure> {
     let own = deploy.jobs.iter().chain(deploy.left_out(state));
     let ids: BTreeSet<JobId> = own.flat_map(|job| job.job_dependencies().map(|d| JobId::new(&d.job)).chain([job.id.clone()])).collect();
-    let mut policies = state.volume_policies();
+    let mut policies = state.due_policies();
     policies.retain(|(_, policy)| policy.job.namespace == deploy.namespace && ids.contains(&policy.job.id));
     let has_data = |id: &JobId| {
         let key = JobKey { namespace: deploy.namespace.clone(), id: id.clone() };

@@ -23,7 +23,9 @@ const STEP_TIMEOUT: Nanos = Nanos::from_secs(30);
 pub(in crate::http) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
     let (namespace, state) = (select::namespace(ctx)?, ctx.current_state().await?);
     let mut blocks = state.backup_blocks();
-    blocks.retain(|(_, block)| block.job.namespace == namespace && super::selects(ctx, "job", block.job.id.as_str()));
+    blocks.retain(|(volume, block)| {
+        !state.is_secondary_copy(volume) && block.job.namespace == namespace && super::selects(ctx, "job", block.job.id.as_str())
+    });
     let mut probe = BackupProbe::default();
     probe.warnings.extend(
         futures::future::join_all(blocks.iter().map(|(volume, block)| warning(ctx, &state, volume, block))).await.into_iter().flatten(),

@@ -25,8 +25,9 @@ use floe_control::volumes::{
     select::is_in_use,
 };
 use floe_model::{
-    Namespace,
+    Namespace, Timestamp,
     acl::Capability,
+    failover::FAILOVER_SINCE,
     volume_operation::{DataOperation, VolumeRef},
 };
 use floe_restic::SavedVolume;
@@ -54,6 +55,10 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let (server, listing) = (ctx.server()?, list_repository(ctx).await?);
     let (state, mut backups) = (linearizable(server).await?, floe_restic::volume_backups(&listing.snapshots));
     backups.retain(|backup| is_restorable(backup) && source == *backup.labels.namespace);
+    if !request.at.is_empty() {
+        let operation = from_archive(ctx, &state, (&namespace, &source), &request, &backups)?;
+        return launch(ctx, &state, &request, vec![operation], &[]).await;
+    }
     let catalog = Catalog::new(server, &earlier, &listing);
     let name = &request.volume.name;
     if backups.iter().all(|backup| backup.labels.name != *name)
@@ -81,6 +86,47 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         operations.extend(unnamed.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?);
     }
     launch(ctx, &state, &request, operations, &backups).await
+}
+
+/// The time that `At` or the query parameter `at` names; unset for the archive's end.
+pub(in crate::http) fn archive_time(ctx: &Ctx, state: &State, text: &str) -> Result<Timestamp, Failure> {
+    if state.cluster_version() < FAILOVER_SINCE {
+        return Err(crate::http::upgrade::not_final("a restore from an archive"));
+    }
+    if text == "latest" {
+        return Ok(Timestamp::NEVER);
+    }
+    let time =
+        Timestamp::parse_past(text, ctx.server()?.now()).map_err(|reason| Failure::bad(format!("-at {text:?}: {reason}, or latest")))?;
+    Ok(time.max(Timestamp(1)))
+}
+
+/// Plans the restore of a database from its archive. The volume need not exist any more, if a dump says what it was.
+fn from_archive(
+    ctx: &Ctx,
+    state: &State,
+    (namespace, source): (&Namespace, &Namespace),
+    request: &VolumeRestoreRequest,
+    backups: &[SavedVolume],
+) -> Result<DataOperation, Failure> {
+    if !request.snapshot_id.is_empty() || !request.together.is_empty() {
+        return Err(Failure::bad("-at restores one volume from its archive, and takes no backup ID"));
+    }
+    let (time, now) = (archive_time(ctx, state, &request.at)?, ctx.server()?.now());
+    let wanted = wish(request, &request.volume, "");
+    let backup = match select::volume(state, source, &request.volume, false) {
+        Ok(known) => restore::archive::stand_in(state, &known.volume),
+        Err(failure) => run_blocking(|| restore::choose_backup(state, source, &wanted, backups.to_vec(), now)).map_err(|_| failure)?,
+    };
+    let part = (wanted, backup);
+    let planned = run_blocking(|| restore::plan(state, namespace, &part))?;
+    authorize(ctx, state, namespace, &part, &planned)?;
+    let given = request.job.as_ref().map(|_| databases::admit(ctx, state, namespace, request.job.clone(), &request.app)).transpose()?;
+    let scratch = restore::loader(state, given.as_ref(), databases::rigor(ctx)?, &part.1, &planned.target);
+
+    let mut operation = DataOperation { scratch: scratch?, ..planned.operation };
+    restore::archive::redirect(state, &mut operation, &part.1, time, now)?;
+    Ok(operation)
 }
 
 async fn launch(
@@ -115,16 +161,20 @@ pub(in crate::http) fn backup_warnings(state: &State, backup: &SavedVolume, all:
 fn authorized_plan(ctx: &Ctx, state: &State, catalog: &Catalog<'_>, namespace: &Namespace, part: &Part) -> Result<Planned, Failure> {
     let (request, backup) = part;
     let planned = run_blocking(|| restore::plan(state, namespace, part))?;
+    authorize(ctx, state, namespace, part, &planned)?;
+    if let Some(doubt) = catalog.doubt(backup, planned.current.as_ref()).filter(|_| request.snapshot_id.is_empty()) {
+        return Err(Failure::bad(format!("{doubt}: choose a backup from `floe volume backups`, and give it with -backup ID")));
+    }
+    Ok(planned)
+}
+
+fn authorize(ctx: &Ctx, state: &State, namespace: &Namespace, (request, backup): &Part, planned: &Planned) -> Result<(), Failure> {
     select::check_mount(ctx, &origin(backup), true)?;
     select::check_mount(ctx, &planned.target, false)?;
     if request.in_place && planned.operation.is_in_place() {
         ctx.check_capability(namespace, Capability::HostVolumeDelete)?;
     }
-    if let Some(doubt) = catalog.doubt(backup, planned.current.as_ref()).filter(|_| request.snapshot_id.is_empty()) {
-        return Err(Failure::bad(format!("{doubt}: choose a backup from `floe volume backups`, and give it with -backup ID")));
-    }
-    planned.check_recovery(state, request)?;
-    Ok(planned)
+    Ok(planned.check_recovery(state, request)?)
 }
 
 /// The namespace whose backups the request reads, if the caller could restore them there too.

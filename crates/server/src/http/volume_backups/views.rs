@@ -40,6 +40,9 @@ pub(super) fn overview(ctx: &Ctx, known: &KnownVolume, namespace: &Namespace, no
         drill: status.drill,
         is_unsaved_database: false,
         is_abandoned: false,
+        archive: None,
+        main_copy: String::new(),
+        has_primary: false,
         hold: known.hold.as_ref().map(ToString::to_string).unwrap_or_default(),
         moved: known.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved),
         operation_id: known.operation.as_ref().map(|operation| operation.id.clone()).unwrap_or_default(),
@@ -98,7 +101,8 @@ pub(super) fn started<'a>(
     rest: impl IntoIterator<Item = &'a DataOperation>,
     backups: &[floe_restic::SavedVolume],
 ) -> VolumeOperationDetails {
-    let time = |op: &DataOperation| backups.iter().find(|backup| backup.id == op.snapshot_id).map(|backup| backup.time).unwrap_or_default();
+    let of_backup = |op: &DataOperation| backups.iter().find(|backup| backup.id == op.snapshot_id).map(|backup| backup.time);
+    let time = |op: &DataOperation| op.archive.as_ref().map(|point| point.time).or_else(|| of_backup(op)).unwrap_or_default();
     let member = |op| {
         let VolumeOperationDetails { id, source, target, snapshot_id, takes_over, .. } = details(ctx, op, None);
         VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time: time(op), takes_over }
@@ -115,6 +119,8 @@ fn describe(op: &DataOperation) -> &'static str {
         (OperationPhase::Snapshot, _) => "taking a file system snapshot",
         (OperationPhase::Copy, OperationKind::Backup) => "saving the volume",
         (OperationPhase::Dump, _) => "saving a dump",
+        (OperationPhase::Load, _) if op.archive.is_some() => "recovering the archive in a scratch task",
+        (OperationPhase::Copy, _) if op.archive.is_some() => "preparing",
         (OperationPhase::Load, OperationKind::Drill) => "checking the backup in a scratch task",
         (OperationPhase::Load, _) => "loading the dump in a scratch task",
         (OperationPhase::Shutdown, _) => "stopping the scratch task",
@@ -150,4 +156,22 @@ pub(super) fn backup(backup: &floe_restic::SavedVolume) -> VolumeBackup {
         set: labels.set,
         dump: labels.dump,
     }
+}
+
+/// Adds what a volume has as a copy of a database with failover or an archive.
+pub(super) fn add_database(ctx: &Ctx, state: &floe_state::State, known: &KnownVolume, row: &mut VolumeOverview) {
+    let jobs = known.users.iter().filter_map(|user| state.job(&user.job)).filter(|job| job.uses_failover_features());
+    let Some((job, (key, _))) =
+        jobs.filter(|job| job.namespace == row.namespace).find_map(|job| Some((job, state.database_on(&known.volume)?)))
+    else {
+        return;
+    };
+    row.archive = crate::http::failover::groups(ctx, state, job)
+        .into_iter()
+        .flatten()
+        .into_iter()
+        .find(|group| group.task_group == key.group)
+        .and_then(|group| group.archive);
+    row.main_copy = state.database_copies(&known.volume).into_iter().next().map(|first| first.node_name).unwrap_or_default();
+    row.has_primary = state.database(&key).is_some_and(|database| database.leader().is_some());
 }

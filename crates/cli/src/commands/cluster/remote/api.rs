@@ -216,8 +216,11 @@ impl<'a> RemoteApi<'a> {
 
     fn sample_cluster(&self) -> anyhow::Result<RunningCluster> {
         self.try_servers(|host| {
-            let [health, agent, stubs, pools] =
-                get(host, ["/v1/operator/autopilot/health", "/v1/agent/self", "/v1/nodes", query::SCALING_POOLS])?;
+            let [health, agent, stubs, pools, allocs] = get(
+                host,
+                ["/v1/operator/autopilot/health", "/v1/agent/self", "/v1/nodes", query::SCALING_POOLS, "/v1/allocations?namespace=*"],
+            )?;
+            let primaries = query::nodes_of_primaries(&allocs.list()?);
             let pools: Vec<_> = if query::UNKNOWN_ROUTE.contains(&pools.status) { Vec::new() } else { pools.json()? };
             let view =
                 ClusterView { health: health.json()?, nodes: query::without_autoscaled(stubs.json()?, &pools), ..ClusterView::default() };
@@ -227,7 +230,7 @@ impl<'a> RemoteApi<'a> {
             let node = |(stub, full): (&NodeListStub, &Response)| anyhow::Ok(query::to_node(stub.clone(), &full.json()?));
             anyhow::ensure!(full.len() == view.nodes.len(), "{}: the list of nodes is incomplete", host.name);
             let nodes = view.nodes.iter().zip(&full).map(node).collect::<anyhow::Result<_>>()?;
-            Ok(RunningCluster { region: agent.json::<AgentSelf>()?.member.tags.get("region").cloned(), nodes, ..view.servers() })
+            Ok(RunningCluster { region: agent.json::<AgentSelf>()?.member.tags.get("region").cloned(), nodes, primaries, ..view.servers() })
         })
     }
 

@@ -1,4 +1,4 @@
-//! The generated secrets of `cluster.backup`: the repository's password and, for SFTP, an SSH key.
+//! The generated secrets of `cluster.backup`: the passwords of the repository and the archive and, for SFTP, their SSH keys.
 
 use super::{SecretKind, SecretStore, encrypt, host_secrets};
 use crate::{commands::cluster::project::Project, output};
@@ -11,6 +11,9 @@ use std::{
 /// The names match nix/lib/inventory.nix.
 pub(super) const PASSWORD: SecretKind<'static> = SecretKind::Backup("backup-password");
 pub(super) const SSH_KEY: SecretKind<'static> = SecretKind::Backup("backup-ssh-key");
+const ARCHIVE_PASSWORD: SecretKind<'static> = SecretKind::Backup("archive-password");
+const ARCHIVE_SSH_KEY: SecretKind<'static> = SecretKind::Backup("archive-ssh-key");
+pub(super) const GENERATED: [SecretKind<'static>; 4] = [PASSWORD, SSH_KEY, ARCHIVE_PASSWORD, ARCHIVE_SSH_KEY];
 
 impl SecretStore {
     /// Creates the backup secrets that the inventory needs and that exist nowhere: not here, not in the flake, and not at a path for which
@@ -28,11 +31,11 @@ impl SecretStore {
                 continue;
             }
             match kind {
-                PASSWORD => {
+                PASSWORD | ARCHIVE_PASSWORD => {
                     self.write(kind, "", &floe_keyring::generate_key_file().context("generate random numbers")?)?;
                     output::note(&format!("back up {}: no backup can be read without it", path.display()));
                 }
-                SSH_KEY => {
+                SSH_KEY | ARCHIVE_SSH_KEY => {
                     generate_ssh_key(&path, &declared.cluster.name)?;
                     output::note(&format!("add {}.pub to the authorized keys of the SFTP server", path.display()));
                 }

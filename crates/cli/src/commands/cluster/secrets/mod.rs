@@ -91,7 +91,7 @@ impl<'a> SecretKind<'a> {
     /// Whether floe creates it. The operator supplies the others.
     fn is_generated(self) -> bool {
         matches!(self, Self::Host | Self::Bootstrap | Self::Keyring | Self::Federation(_) | Self::Variable { is_generated: true, .. })
-            || [backup::PASSWORD, backup::SSH_KEY].contains(&self)
+            || backup::GENERATED.contains(&self)
     }
 }
 
@@ -206,7 +206,7 @@ impl SecretStore {
             SecretKind::Wireguard => "put the private key (wg genkey) there",
             SecretKind::Hcloud => "put a Hetzner Cloud API token with write access there",
             SecretKind::Notification(_) => "put the URL, token or password for cluster.notifications there",
-            backup::PASSWORD | backup::SSH_KEY => "restore it from your backup or from a host; floe cluster secrets creates a new one",
+            _ if backup::GENERATED.contains(&kind) => "restore it from your backup or from a host; floe cluster secrets creates a new one",
             SecretKind::Backup(_) => {
                 "put NAME=value lines there: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD"
             }

@@ -21,8 +21,10 @@ pub(super) fn lost(state: &State, backups: &[SavedVolume]) -> Vec<LostVolume> {
     let backed_up = backed_up.filter(|status| !status.volume.is_csi());
     let unclaimed = backed_up.map(|status| status.volume.clone()).filter(|volume| !given_up.contains(&volume.key()));
     let is_stale = |volume: &VolumeRef| state.volume_hold(&volume.key()).is_some_and(|hold| hold.reason == HoldReason::Moved);
-    let (gone, present): (Vec<_>, Vec<_>) =
-        unclaimed.chain(claimed).filter(|volume| !is_stale(volume)).partition(|volume| state.node(&volume.node_id).is_none());
+    let (gone, present): (Vec<_>, Vec<_>) = unclaimed
+        .chain(claimed)
+        .filter(|volume| !is_stale(volume) && !state.is_secondary_copy(volume))
+        .partition(|volume| state.node(&volume.node_id).is_none());
     // By node name, which a new machine inherits. Of two entries, the later one is the claim.
     let place = |volume: &VolumeRef| (volume.node_name.clone(), volume.key().named_in, volume.name.clone());
     let mut volumes = BTreeMap::<_, LostVolume>::new();
@@ -40,12 +42,13 @@ pub(super) fn lost(state: &State, backups: &[SavedVolume]) -> Vec<LostVolume> {
 fn describe(state: &State, volume: VolumeRef, backups: &[SavedVolume]) -> LostVolume {
     // After a move, the last backup is one that the previous node made.
     let recorded = state.volume_status(&volume.key()).and_then(|status| status.last_backup.as_ref()).map(|last| last.snapshot_id.as_str());
+    let is_replicated = !state.database_copies(&volume).is_empty();
     let is_of_volume = |backup: &&SavedVolume| {
         // restic 0.14 reports short IDs.
         let is_recorded = recorded.is_some_and(|id| backup.id.starts_with(id));
         backup.state == BackupState::Complete
             && has_name_of(backup, &volume)
-            && (backup.labels.node_name == volume.node_name || is_recorded)
+            && (backup.labels.node_name == volume.node_name || is_recorded || is_replicated)
     };
     let newest = backups.iter().filter(is_of_volume).max_by_key(|backup| backup.time);
     let target = state.nodes().find(|node| node.name == volume.node_name && !node.status.is_unreachable());
@@ -54,6 +57,7 @@ fn describe(state: &State, volume: VolumeRef, backups: &[SavedVolume]) -> LostVo
         snapshot_id: newest.map(|backup| backup.id.clone()).unwrap_or_default(),
         snapshot_time: newest.map(|backup| backup.time).unwrap_or_default(),
         target_node_id: target.map(|node| node.id.clone()).unwrap_or_default(),
+        has_archive: state.has_archive(&volume),
         operation_id: running.map(|operation| operation.id.clone()).unwrap_or_default(),
         volume,
     }

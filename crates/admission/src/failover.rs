@@ -1,0 +1,48 @@
+//! Keeps a running database from being converted, in either direction, when it could not start again.
+
+use crate::request::Cluster;
+use floe_model::{Job, TaskGroup, data_volume::DataVolume};
+
+/// Returns warnings for a canonical job.
+pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, String> {
+    let mut warnings = Vec::new();
+    for group in &job.task_groups {
+        let stored = cluster.stored(job).and_then(|stored| Some((stored, stored.group(&group.name)?)));
+        if let Some((stored, old)) = stored.filter(|(_, old)| old.is_replicated_database() && !group.is_replicated_database()) {
+            check_way_back(stored, old, group)?;
+        }
+        let Some(shortage) = lacks_nodes(job, group, cluster) else { continue };
+        if stored.is_some_and(|(stored, old)| !stored.stop && !old.is_replicated_database()) {
+            return Err(format!("{shortage}; the database goes on as it is"));
+        }
+        warnings.push(shortage);
+    }
+    Ok(warnings)
+}
+
+/// A node that is down counts, so that a database can be updated while it waits for one.
+fn lacks_nodes(job: &Job, group: &TaskGroup, cluster: &Cluster<'_>) -> Option<String> {
+    let nodes = crate::mentions::nodes(job, cluster.state).count();
+    (group.is_replicated_database() && (1..group.count() as usize).contains(&nodes)).then(|| {
+        format!(
+            "group {:?} needs a node for each of its {} members, and the job's datacenters and node pool have {nodes}",
+            group.name,
+            group.count()
+        )
+    })
+}
+
+/// Only a running database can make its first member the primary. Any other member would come up read-only, and may lack commits.
+fn check_way_back(stored: &Job, old: &TaskGroup, new: &TaskGroup) -> Result<(), String> {
+    let volume = old.database_volume().map(|volume| volume.name);
+    if DataVolume::of_group(new, "").iter().all(|own| Some(&own.name) != volume.as_ref()) {
+        return Ok(());
+    }
+    match (stored.stop, new.count()) {
+        (true, _) => {
+            Err(format!("group {:?} is a replicated database, and is stopped: start it, and then deploy it without failover", new.name))
+        }
+        (false, 2..) => Err(format!("without failover, the members of group {:?} would be separate databases; set count = 1", new.name)),
+        (false, _) => Ok(()),
+    }
+}

@@ -1,0 +1,119 @@
+//! `floe failover`, and the roles and archives in other commands' status.
+
+use super::{resolve, rollout::confirm};
+use crate::{
+    args::failover::{DatabaseArgs, FailoverCommand, MemberArgs},
+    output::{self, View, or_dash, row, table},
+};
+use anyhow::ensure;
+use floe_api::{
+    ApiClient,
+    route::endpoint,
+    types::{FailoverAction, FailoverRequest},
+};
+use floe_model::{
+    Job,
+    managed_database::{ArchiveStatus, GroupMember, ReplicatedGroup},
+    role::MemberRole,
+};
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) async fn command(client: &ApiClient, command: &FailoverCommand) -> anyhow::Result<View> {
+    match command {
+        FailoverCommand::Status { job, json } => {
+            let groups = read(client, &resolve::job(client, job).await?).await?;
+            if *json {
+                return output::json(&groups).map(|()| View::default());
+            }
+            ensure!(!groups.is_empty(), "job {job:?} has no group with failover, role checks or an archive");
+            Ok(sections(&groups))
+        }
+        FailoverCommand::Switchover(database) => switchover(client, database).await,
+        FailoverCommand::Rebuild(member) => {
+            let question = format!("Delete the database's copy on node {}, and copy it from the primary?", member.node);
+            change_member(client, member, FailoverAction::Rebuild, &question).await
+        }
+        FailoverCommand::Force(member) => {
+            let question = format!("Go on from the copy on node {}? Commits that only the other members have are lost.", member.node);
+            change_member(client, member, FailoverAction::Force, &question).await
+        }
+    }
+}
+
+async fn read(client: &ApiClient, job: &str) -> anyhow::Result<Vec<ReplicatedGroup>> {
+    Ok(client.call(endpoint::JobFailover(job.to_owned()), &[], &()).await?.value)
+}
+
+/// Older servers would ignore `-at`, and restore the latest dump.
+pub(super) async fn check_knows_archives(client: &ApiClient) -> anyhow::Result<()> {
+    let response = client.call(endpoint::JobFailover("-".to_owned()), &[], &()).await;
+    ensure!(!response.is_err_and(|error| error.is_unsupported()), "-at needs servers that are upgraded");
+    Ok(())
+}
+
+fn request(database: &DatabaseArgs, action: FailoverAction) -> FailoverRequest {
+    let mut request = FailoverRequest::default();
+    (request.action, request.task_group) = (action.as_str().to_owned(), database.group.clone().unwrap_or_default());
+    request
+}
+
+async fn change_member(client: &ApiClient, member: &MemberArgs, action: FailoverAction, question: &str) -> anyhow::Result<View> {
+    let job = resolve::job(client, &member.database.job).await?;
+    ensure!(member.yes || confirm(question)?, "cancelled");
+    let mut request = request(&member.database, action);
+    request.node.clone_from(&member.node);
+    client.call(endpoint::ChangeFailover(job.clone()), &[], &request).await?;
+    Ok(View::line(format!("The member on node {} starts again; floe failover status {job} shows its progress", member.node)))
+}
+
+async fn switchover(client: &ApiClient, database: &DatabaseArgs) -> anyhow::Result<View> {
+    let job = resolve::job(client, &database.job).await?;
+    let primary = |groups: &[ReplicatedGroup]| {
+        let is_asked =
+            |group: &&ReplicatedGroup| !group.volume.is_empty() && database.group.as_ref().is_none_or(|name| *name == group.task_group);
+        groups.iter().filter(is_asked).flat_map(|group| &group.members).find(|member| member.role == MemberRole::Primary).cloned()
+    };
+    let asked = client.call(endpoint::ChangeFailover(job.clone()), &[], &request(database, FailoverAction::Switchover)).await?.value;
+    let (former, started) = (primary(&asked).map(|member| member.index), Instant::now());
+    loop {
+        if let Some(new) = primary(&read(client, &job).await?).filter(|member| Some(member.index) != former) {
+            return Ok(View::line(format!("The primary is now on node {}", new.node_name)));
+        }
+        ensure!(started.elapsed() < SWITCHOVER_TIMEOUT, "the primary has not handed over; floe logs {job} shows what Patroni says");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The [`sections`] of a job. Servers are asked only if it has such a group, so older ones never are.
+pub(super) async fn of_job(client: &ApiClient, job: &Job) -> anyhow::Result<View> {
+    let is_replicated = job.task_groups.iter().any(|group| group.has_roles() || group.has_archive());
+    Ok(if is_replicated { sections(&read(client, job.id.as_str()).await?) } else { View::default() })
+}
+
+/// The tables of members and of archives.
+pub(super) fn sections(groups: &[ReplicatedGroup]) -> View {
+    let members = groups.iter().flat_map(|group| group.members.iter().map(move |member| (group, member)));
+    let members = table(["Job", "Member", "Node", "Role", "Lag", "Note"], members, |(group, member)| {
+        let name = format!("{}[{}]", group.task_group, member.index);
+        row![group.job_id, name, or_dash(&member.node_name), member.role.to_string(), lag(member), member.reason]
+    });
+    let archives = groups.iter().filter_map(|group| Some((group, group.archive.as_ref()?)));
+    let archives =
+        table(["Volume", "Can Be Restored", "Error"], archives, |(group, archive)| row![group.volume, range(archive), archive.error]);
+    members.titled_if_any("Members").then(archives.titled_if_any("Archives"))
+}
+
+fn lag(member: &GroupMember) -> String {
+    member.lag_bytes.map_or_else(|| "-".to_owned(), output::bytes)
+}
+
+/// The times that an archive can restore, in the form that `-at` takes.
+pub(super) fn range(archive: &ArchiveStatus) -> String {
+    if archive.from.is_never() {
+        return "not before the first base backup has ended".to_owned();
+    }
+    format!("{} to {}", output::timestamp(archive.from.0), output::timestamp(archive.until.0))
+}

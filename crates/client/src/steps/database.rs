@@ -1,0 +1,61 @@
+//! Starts the task of a database with failover or an archive through [`crate::databases`], and a scratch task that recovers an archive.
+
+use super::step::{Hook, Launch, Step, TaskHook};
+use crate::{
+    databases::{self, ArchiveStore, Member},
+    events::{Event, send},
+    host::Host,
+};
+use floe_model::{Allocation, disconnect::group_of};
+use floe_node::link::Link;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
+
+pub(super) struct Database {
+    pub(super) host: Arc<Host>,
+    pub(super) link: Link,
+    pub(super) store: watch::Receiver<Option<ArchiveStore>>,
+    /// The latest version of the allocation, once its database's task has been launched.
+    pub(super) alloc: OnceLock<watch::Sender<Arc<Allocation>>>,
+}
+
+fn is_database(launch: &Launch) -> bool {
+    group_of(&launch.alloc).and_then(|group| group.database_task()).is_some_and(|task| task.name == launch.draft.task.name)
+}
+
+impl Database {
+    fn attend(&self, launch: &mut Launch) {
+        let alloc = self.alloc.get_or_init(|| watch::Sender::new(launch.alloc.clone()));
+        alloc.send_replace(launch.alloc.clone());
+        let member = Member::new(launch, (self.host.clone(), self.link.clone()), alloc.subscribe(), self.store.clone());
+        launch.background.push(Box::pin(member.run()));
+    }
+}
+
+impl Step for Database {
+    fn update(&self, _: &Allocation, new: &Arc<Allocation>) {
+        self.alloc.get().iter().for_each(|alloc| drop(alloc.send_replace(new.clone())));
+    }
+
+    fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
+        Box::pin(async move {
+            let (store, task) = (self.store.borrow().clone(), launch.draft.task.name.clone());
+            if let Some(point) = super::scratch::setup(&launch.alloc).filter(|setup| setup.task == task).and_then(|setup| setup.archive) {
+                databases::prepare_recovery(launch, store, point).await?;
+            } else if is_database(launch) {
+                if let Some(warning) = databases::prepare(launch, store).await? {
+                    send(&launch.events, Event::DriverMessage(task, format!("The archive does not work: {warning}"))).await;
+                }
+                self.attend(launch);
+            }
+            Ok(())
+        })
+    }
+
+    fn restore_task<'a>(&'a self, launch: &'a mut Launch) -> Hook<'a> {
+        if is_database(launch) {
+            self.attend(launch);
+        }
+        Box::pin(async {})
+    }
+}

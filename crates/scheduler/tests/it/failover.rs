@@ -1,0 +1,245 @@
+//! A replicated database: which data it begins with, and the order in which its members stop. The test plays Patroni and the clients.
+
+use crate::{
+    releases::placement::{capable, writer},
+    rollouts::{set_drain, tick, with_group_fields},
+    support::{World, with_new_env},
+};
+use floe_control::databases;
+use floe_model::{
+    AllocClientStatus, Allocation, Job, Nanos, TaskState,
+    alloc::{AllocDeploymentStatus, TaskPhase},
+    failover::FAILOVER_ATTRIBUTE,
+    managed_database::{DataState, MemberOrder, MemberReport, StoreWrite, member_name},
+    role::{CheckRole, MemberRole},
+    service::{CheckState, CheckStatus},
+};
+use floe_state::{
+    Command,
+    command::{AllocUpdate, RegisterJob},
+    databases::{DatabaseChange, DatabaseRow, LEADER_KEY},
+};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+const SWITCHOVER_KEY: &str = "service/db/failover";
+
+fn database() -> Job {
+    let fields = json!({
+        "Failover": { "Database": "postgres" },
+        "Networks": [{ "Mode": "bridge", "DynamicPorts": [{ "Label": "sql", "To": 5432 }] }],
+        "Services": [{ "Name": "db", "PortLabel": "sql" }],
+    });
+    with_group_fields(&writer("db", 3, 100, &["db"]), fields)
+}
+
+fn placed() -> World {
+    let mut w = World::default().upgraded();
+    for number in 1..=3 {
+        let mut node = capable(number);
+        node.attributes.insert(FAILOVER_ATTRIBUTE.to_owned(), "true".to_owned());
+        w.add_node(node);
+    }
+    w.register(&database());
+    step(&mut w);
+    assert_eq!(w.live_allocs("db").len(), 3, "{}", w.log);
+    w
+}
+
+/// One round of the leader's controller and the scheduler.
+fn step(w: &mut World) {
+    for command in databases::steps(&w.state, w.now) {
+        w.run(command);
+    }
+    if !databases::replaceable(&w.state).is_empty() {
+        w.evaluate("db");
+    }
+    tick(w);
+    tick(w);
+}
+
+fn member(w: &World, index: u32) -> Arc<Allocation> {
+    w.find_alloc(&format!("db.g[{index}]"))
+}
+
+fn row(w: &World) -> &DatabaseRow {
+    w.state.databases().next().unwrap()
+}
+
+fn join(w: &mut World, index: u32, data: DataState, generation: &str) {
+    let mut report = MemberReport::default();
+    (report.data, report.generation) = (data, generation.to_owned());
+    w.run(DatabaseChange::Join(member(w, index).id.clone(), report).into());
+    step(w);
+}
+
+fn orders(w: &World) -> [&'static str; 3] {
+    [0, 1, 2].map(|index| match databases::order(&w.state, row(w), &member(w, index), w.now) {
+        MemberOrder::Found(_) => "found",
+        MemberOrder::Run(_) => "run",
+        MemberOrder::Discard => "discard",
+        _ => "wait",
+    })
+}
+
+fn write(w: &mut World, index: u32, write: StoreWrite) {
+    w.run(DatabaseChange::Write(member(w, index).id.clone(), row(w).generation().unwrap().to_owned(), write).into());
+}
+
+fn elect(w: &mut World, index: u32) {
+    let id = member_name(index);
+    write(w, index, StoreWrite::Delete { key: LEADER_KEY.to_owned(), cas: None });
+    write(w, index, StoreWrite::Delete { key: SWITCHOVER_KEY.to_owned(), cas: None });
+    write(w, index, StoreWrite::CreateSession { id: id.clone(), ttl: Nanos::from_secs(10) });
+    write(w, index, StoreWrite::Put { key: LEADER_KEY.to_owned(), value: id.clone(), cas: None, acquire: Some(id) });
+}
+
+fn report(w: &mut World, index: u32, role: MemberRole) {
+    let alloc = member(w, index);
+    let check = |(position, (own, passes))| {
+        let status = if role == passes { CheckStatus::Passing } else { CheckStatus::Critical };
+        (format!("group-g/db/sql/{position}"), CheckState { role: Some(own), status, ..CheckState::default() })
+    };
+    let roles = [(CheckRole::Primary, MemberRole::Primary), (CheckRole::Standby, MemberRole::Standby)];
+    let update = AllocUpdate {
+        id: alloc.id.clone(),
+        node_id: alloc.node_id.clone(),
+        client_status: AllocClientStatus::Running,
+        checks: roles.into_iter().enumerate().map(check).collect(),
+        task_states: [("task".to_owned(), TaskState { state: TaskPhase::Running, started_at: w.now, ..TaskState::default() })].into(),
+        deployment_status: Some(AllocDeploymentStatus { healthy: Some(true), timestamp: w.now, ..AllocDeploymentStatus::default() }),
+        ..AllocUpdate::default()
+    };
+    w.run(Command::UpdateAllocs { updates: vec![update] });
+    step(w);
+}
+
+/// Member 0 is the primary.
+fn running() -> World {
+    let mut w = placed();
+    (0..3).for_each(|index| join(&mut w, index, DataState::Empty, ""));
+    elect(&mut w, 0);
+    report(&mut w, 0, MemberRole::Primary);
+    (1..3).for_each(|index| report(&mut w, index, MemberRole::Standby));
+    w
+}
+
+fn is_asked_to_hand_over(w: &World) -> bool {
+    row(w).store.get(SWITCHOVER_KEY).is_some()
+}
+
+#[test]
+fn no_database_is_created_until_all_members_are_known_to_be_empty() {
+    let mut w = placed();
+    (0..2).for_each(|index| join(&mut w, index, DataState::Empty, ""));
+    assert_eq!(orders(&w), ["wait"; 3]);
+    join(&mut w, 2, DataState::Empty, "");
+    assert_eq!(orders(&w), ["found", "wait", "wait"]);
+}
+
+#[test]
+fn empty_members_copy_the_one_that_has_data() {
+    let mut w = placed();
+    (0..2).for_each(|index| join(&mut w, index, DataState::Empty, ""));
+    join(&mut w, 2, DataState::Standalone, "");
+    assert_eq!(orders(&w), ["wait", "wait", "found"]);
+    elect(&mut w, 2);
+    assert_eq!(orders(&w)[..2], ["run", "run"]);
+}
+
+#[test]
+fn another_database_is_deleted_only_on_request() {
+    let mut w = placed();
+    (0..2).for_each(|index| join(&mut w, index, DataState::Standalone, ""));
+    join(&mut w, 2, DataState::Empty, "");
+    assert_eq!(orders(&w), ["wait"; 3]);
+    w.run(DatabaseChange::Seed(row(&w).key.clone(), 1).into());
+    step(&mut w);
+    assert_eq!(orders(&w), ["wait", "found", "wait"]);
+    elect(&mut w, 1);
+    assert_eq!(orders(&w)[0], "wait");
+    w.run(DatabaseChange::Rebuild(row(&w).key.clone(), 0).into());
+    assert_eq!(orders(&w)[0], "discard");
+}
+
+#[test]
+fn a_silent_primary_keeps_its_key_for_twice_the_ttl() {
+    let mut w = running();
+    for (seconds, leader) in [(19, Some(0)), (1, None)] {
+        w.advance_clock(seconds);
+        step(&mut w);
+        assert_eq!(row(&w).leader(), leader);
+    }
+}
+
+#[test]
+fn an_update_replaces_one_standby_at_a_time_and_then_hands_over() {
+    let mut w = running();
+    let updated = |w: &World| Vec::from_iter((0..3).filter(|index| member(w, *index).job_version() == 1));
+    w.register(&with_new_env(&database(), "next"));
+    step(&mut w);
+    let [first] = updated(&w)[..] else { panic!("{}", w.log) };
+    assert_ne!(first, 0);
+    report(&mut w, first, MemberRole::Behind);
+    assert_eq!(updated(&w), [first]);
+    report(&mut w, first, MemberRole::Standby);
+    assert_eq!((updated(&w), is_asked_to_hand_over(&w)), (vec![1, 2], false));
+    report(&mut w, 3 - first, MemberRole::Standby);
+    step(&mut w);
+    assert_eq!((updated(&w), is_asked_to_hand_over(&w)), (vec![1, 2], true));
+    elect(&mut w, 1);
+    report(&mut w, 1, MemberRole::Primary);
+    report(&mut w, 0, MemberRole::Standby);
+    assert_eq!(updated(&w), [0, 1, 2]);
+}
+
+#[test]
+fn a_drain_waits_for_a_standby_that_is_behind_and_for_the_handover() {
+    let mut w = running();
+    let primary = member(&w, 0);
+    let is_stopped = |w: &World| w.state.alloc(&primary.id).unwrap().is_server_terminal();
+    report(&mut w, 2, MemberRole::Behind);
+    set_drain(&mut w, primary.node_id.as_str(), true);
+    step(&mut w);
+    assert!(!is_asked_to_hand_over(&w) && !is_stopped(&w));
+    report(&mut w, 2, MemberRole::Standby);
+    assert!(is_asked_to_hand_over(&w) && !is_stopped(&w));
+    elect(&mut w, 1);
+    report(&mut w, 1, MemberRole::Primary);
+    report(&mut w, 0, MemberRole::Standby);
+    assert!(is_stopped(&w), "{}", w.log);
+}
+
+#[test]
+fn a_standby_is_a_problem_only_while_it_is_behind() {
+    let mut w = running();
+    let found = |w: &World| format!("{:?}", floe_problems::find::in_jobs(&w.state, w.now));
+    assert_eq!(found(&w), "[]");
+    report(&mut w, 2, MemberRole::Behind);
+    assert!(found(&w).contains("Member 2 on node"), "{}", found(&w));
+}
+
+#[test]
+fn what_cannot_be_replicated_is_refused() {
+    let refusal =
+        |fields: Value| floe_admission::validate(&mut with_group_fields(&database(), fields), &[]).err().map(|error| format!("{error:?}"));
+    assert_eq!(refusal(json!({})), None);
+    for (fields, reason) in [
+        (json!({ "Count": 2 }), "3 to 7 members"),
+        (json!({ "Services": [] }), "apps find the primary by a service"),
+        (json!({ "Failover": { "Database": "mysql" } }), "has no failover"),
+        (json!({ "Update": { "Canary": 1 } }), "remove update.canary"),
+        (json!({ "Backup": { "Archive": true } }), "archive needs database"),
+        (json!({ "Failover": null, "Backup": { "Database": "postgres", "Archive": true } }), "several instances would write one archive"),
+    ] {
+        let found = refusal(fields);
+        assert!(found.as_ref().is_some_and(|text| text.contains(reason)), "{reason}: {found:?}");
+    }
+}
+
+#[test]
+fn failover_and_archives_need_cluster_version_17() {
+    let job = Box::new(database());
+    assert_eq!(Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }).since(), 17);
+    assert_eq!(Command::from(DatabaseChange::Leave("a".into())).since(), 17);
+}
