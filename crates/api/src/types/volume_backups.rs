@@ -205,6 +205,9 @@ wire! {
         "SnapshotID" snapshot_id: String,
         /// For a restore, when the snapshot was taken. Set only in the response that starts it.
         "SnapshotTime" snapshot_time: Timestamp,
+        /// Whether it reads a database's archive in place of a backup. `SnapshotTime` is then unset for the archive's end.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "FromArchive" is_from_archive: bool,
         "Consistency" consistency: String,
         "SizeBytes" size_bytes: u64,
         /// The bytes that a backup added to the repository, or a move sent.

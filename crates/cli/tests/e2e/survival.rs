@@ -40,6 +40,7 @@ impl Drop for Disk {
 }
 
 mod slow {
+    mod failover;
     mod outages;
     mod replacement;
 

@@ -63,6 +63,13 @@ fn lost_members<'a>(state: &'a State, row: &'a DatabaseRow) -> impl Iterator<Ite
     standbys.map(|claim| &**claim).filter(|claim| {
         let volume = state.claimed_volume(claim);
         let is_new_node = state.volume_hold(&volume.key()).is_some_and(|hold| hold.reason == HoldReason::AwaitsData);
-        (is_new_node || state.is_agent_revoked(volume.node_id.as_str())) && state.operation_on(&volume.key()).is_none()
+        (is_new_node || is_gone(state, &volume.node_id)) && state.operation_on(&volume.key()).is_none()
     })
+}
+
+/// Whether a node is revoked or collected, or is down while another has its name, as after a recovery on new machines.
+fn is_gone(state: &State, id: &floe_model::NodeId) -> bool {
+    let has_successor =
+        |old: &floe_model::Node| state.nodes().any(|new| new.name == old.name && new.id != *id && !new.status.is_unreachable());
+    state.is_agent_revoked(id.as_str()) || state.node(id).is_none_or(|old| old.status.is_unreachable() && has_successor(old))
 }

@@ -27,7 +27,7 @@ const SWITCHOVER_KEY: &str = "service/db/failover";
 fn database() -> Job {
     let fields = json!({
         "Failover": { "Database": "postgres" },
-        "Networks": [{ "Mode": "bridge", "DynamicPorts": [{ "Label": "sql", "To": 5432 }] }],
+        "Networks": [{ "DynamicPorts": [{ "Label": "sql" }] }],
         "Services": [{ "Name": "db", "PortLabel": "sql" }],
     });
     with_group_fields(&writer("db", 3, 100, &["db"]), fields)
@@ -154,7 +154,7 @@ fn another_database_is_deleted_only_on_request() {
     join(&mut w, 2, DataState::Empty, "");
     assert_eq!(orders(&w), ["wait"; 3]);
     w.run(DatabaseChange::Seed(row(&w).key.clone(), 1).into());
-    step(&mut w);
+    (0..2).for_each(|index| join(&mut w, index, DataState::Standalone, ""));
     assert_eq!(orders(&w), ["wait", "found", "wait"]);
     elect(&mut w, 1);
     assert_eq!(orders(&w)[0], "wait");
@@ -187,10 +187,12 @@ fn an_update_replaces_one_standby_at_a_time_and_then_hands_over() {
     report(&mut w, 3 - first, MemberRole::Standby);
     step(&mut w);
     assert_eq!((updated(&w), is_asked_to_hand_over(&w)), (vec![1, 2], true));
+    let generation = row(&w).generation().unwrap().to_owned();
+    join(&mut w, 1, DataState::Member, &generation);
     elect(&mut w, 1);
     report(&mut w, 1, MemberRole::Primary);
     report(&mut w, 0, MemberRole::Standby);
-    assert_eq!(updated(&w), [0, 1, 2]);
+    assert_eq!(updated(&w), [0, 1, 2], "{}", w.log);
 }
 
 #[test]
@@ -206,7 +208,6 @@ fn a_drain_waits_for_a_standby_that_is_behind_and_for_the_handover() {
     assert!(is_asked_to_hand_over(&w) && !is_stopped(&w));
     elect(&mut w, 1);
     report(&mut w, 1, MemberRole::Primary);
-    report(&mut w, 0, MemberRole::Standby);
     assert!(is_stopped(&w), "{}", w.log);
 }
 

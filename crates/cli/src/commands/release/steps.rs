@@ -62,6 +62,9 @@ fn result(step: &DataStep) -> Option<String> {
         DataAction::Dump => format!("backup {backup} is a dump by the new image's tools"),
         DataAction::BackUp | DataAction::FirstDump => format!("backup {backup} of {volume}"),
         DataAction::Create => format!("Created the empty volume {:?} on node {}", volume.name, volume.node_name),
+        DataAction::Fill if step.operation.as_ref().is_some_and(|restore| restore.archive.is_some()) => {
+            format!("filled {volume} from the archive")
+        }
         DataAction::Fill => format!("filled {volume} from backup {backup}"),
         DataAction::Delete => format!("deleted {volume}"),
         _ => return None,

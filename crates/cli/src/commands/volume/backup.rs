@@ -109,8 +109,7 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         name_whole_set(client, &mut request).await?;
     }
     let planned = client.call(endpoint::RestoreVolume, &query, &request).await?.value;
-    let effects: Vec<String> =
-        operation::with_sets(std::slice::from_ref(&planned)).iter().filter_map(|part| replacement(part, args.at.is_some())).collect();
+    let effects: Vec<String> = operation::with_sets(std::slice::from_ref(&planned)).iter().filter_map(replacement).collect();
     if request.together.len() > rest.len() && !effects.is_empty() {
         output::note("These volumes were saved together. To restore only those that you name, add -only.");
     }
@@ -163,15 +162,17 @@ async fn name_whole_set(client: &ApiClient, request: &mut VolumeRestoreRequest) 
 }
 
 /// What a restore does to an existing volume; `None` if it replaces none.
-fn replacement(planned: &VolumeOperationDetails, is_archive: bool) -> Option<String> {
+fn replacement(planned: &VolumeOperationDetails) -> Option<String> {
     let (source, target) = operation::replaced(planned).zip(planned.target.as_ref())?;
-    let backup = match is_archive {
+    let backup = match planned.is_from_archive {
         true if planned.snapshot_time.is_never() => "the last state in its archive".to_owned(),
         true => format!("its state at {}", time_and_age(planned.snapshot_time)),
         false => format!("backup {} of {}", output::id(&planned.snapshot_id, false), time_and_age(planned.snapshot_time)),
     };
     let effect = match operation::is_in_place(planned) {
-        true if planned.snapshot_id.is_empty() && !is_archive => "replaces its content with what it had before the last restore".to_owned(),
+        true if planned.snapshot_id.is_empty() && !planned.is_from_archive => {
+            "replaces its content with what it had before the last restore".to_owned()
+        }
         true => format!("replaces its content with {backup}. What was written since then is lost"),
         false => format!("starts them on node {} with {backup}. The present content stays behind as a stale copy", node_name(target)),
     };

@@ -233,6 +233,8 @@ fn place(volume: Option<&VolumeLocation>) -> String {
 
 fn restored(operation: &Operation) -> String {
     match operation.snapshot_id.as_str() {
+        _ if operation.is_from_archive && operation.snapshot_time.is_never() => "the archive's end".to_owned(),
+        _ if operation.is_from_archive => format!("the archive at {}", output::timestamp(operation.snapshot_time.0)),
         "" => "the state before the last restore".to_owned(),
         id => format!("backup {}", output::id(id, false)),
     }
@@ -320,7 +322,8 @@ async fn result(client: &ApiClient, operation: &Operation) -> String {
     let (backup, size) = (output::id(&operation.snapshot_id, false), output::bytes(operation.size_bytes));
     if is_kind(operation, OperationKind::Drill) {
         let seconds = operation.end_time.since(operation.start_time).to_std().as_secs_f64();
-        return format!("Backup {backup} of {source} was restored and passed its check, in {seconds:.1} s.");
+        let subject = if operation.is_from_archive { "The archive".to_owned() } else { format!("Backup {backup}") };
+        return format!("{subject} of {source} was restored and passed its check, in {seconds:.1} s.");
     }
     let used = match operation.snapshot_id.is_empty() {
         true => "stop".to_owned(),

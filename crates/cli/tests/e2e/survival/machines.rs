@@ -58,6 +58,11 @@ fn forward(host: Host, url: &str) {
 impl<'w> Machines<'w> {
     /// n1 leads and holds the floating IP. The machine `with_disk` gets a disk that can hang.
     pub(super) fn start(world: &'w World, with_disk: Option<usize>) -> Self {
+        Self::start_with(world, with_disk.as_slice(), |_| {})
+    }
+
+    /// `configure` changes each agent's configuration.
+    pub(super) fn start_with(world: &'w World, with_disks: &[usize], configure: impl Fn(&mut serde_json::Value)) -> Self {
         let mut machines = Self { world, all: Vec::new(), cloud: Cloud::start(), webhook: Webhook::start() };
         let (names, repository, key) = (["n1", "n2", "n3"], Repository::new(world), kek(world, "a.kek"));
         let [one, two, three] = names.map(|name| machines.cloud.project().add(name, json!({})));
@@ -65,7 +70,7 @@ impl<'w> Machines<'w> {
         let hcloud = json!({ "address": machines.cloud.url, "token_file": secret_file(world, "hcloud.token", cloud::TOKEN) });
         let servers = json!({ "n1": one, "n2": two, "n3": three });
         for (index, name) in names.into_iter().enumerate() {
-            let (host, disk) = (world.host(), (with_disk == Some(index)).then(|| Disk::mount(world, name)));
+            let (host, disk) = (world.host(), with_disks.contains(&index).then(|| Disk::mount(world, name)));
             let [data, ingress, spool] =
                 [format!("{name}/data"), format!("{name}/caddy"), format!("{name}.spool")].map(|dir| world.dir().join(dir));
             [&ingress, &spool].into_iter().for_each(|dir| fs::create_dir_all(dir).unwrap());
@@ -84,6 +89,7 @@ impl<'w> Machines<'w> {
                 c["client"]["images"]["sources"] = json!(["/var/cache/floe-stack", world.dir()]);
                 c["client"]["ingress"] =
                     json!({ "directory": ingress, "spool_directory": spool, "acme_directory": "https://127.0.0.1:1/dir" });
+                configure(c);
             });
             machines.all.push(Machine { host, agent: builder.build(), disk, ingress, caddy: Mutex::default() });
             machines.boot(index);
@@ -107,6 +113,12 @@ impl<'w> Machines<'w> {
     pub(super) fn rejoin(&self, index: usize) {
         let agent = &self.all[index].agent;
         self.sh(index, "", &format!("floe operator reset -confirm -data-dir {}", agent.data().display())).ok();
+        self.join(index);
+    }
+
+    /// Boots a machine that has no identity, with a token from another one.
+    pub(super) fn join(&self, index: usize) {
+        let agent = &self.all[index].agent;
         let token = self.all[0].agent.api().put("/v1/operator/join-token", &json!({ "Role": "server" }));
         self.world.file(&format!("{}.token", agent.name()), token["Token"].as_str().unwrap());
         self.boot(index);
@@ -146,6 +158,8 @@ impl<'w> Machines<'w> {
             eventually("the tasks are gone", || {
                 (!fs::read_to_string("/proc/thread-self/mountinfo").unwrap().contains(&tasks)).then_some(())
             });
+        }
+        for machine in self.all.iter().filter(|machine| machine.disk.is_some()) {
             // While Caddy runs, an agent leaves its DNS server behind.
             machine.caddy.lock().unwrap().take();
             assert!(machine.agent.terminate().success());

@@ -68,7 +68,7 @@ impl Turn<'_> {
 
     /// Whether the request has chosen the backup that the step restores.
     fn has_backup(&self) -> bool {
-        self.step.operation.as_ref().is_some_and(|operation| !operation.snapshot_id.is_empty())
+        self.step.operation.as_ref().is_some_and(|operation| !operation.snapshot_id.is_empty() || operation.archive.is_some())
     }
 
     /// Ends the step without success. The old tools can make the dump, one dump is enough, and a schedule makes the first one later.

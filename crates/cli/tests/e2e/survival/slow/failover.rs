@@ -1,0 +1,6 @@
+//! PostgreSQL under the real Patroni and pgBackRest, on three machines.
+
+mod data;
+mod faults;
+mod keys;
+mod shop;

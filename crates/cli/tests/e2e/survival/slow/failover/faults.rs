@@ -1,0 +1,159 @@
+//! What each fault costs the writers of a replicated database. With `--nocapture`, each prints a row of the table in SPECIFICATION.md.
+//! The times are never asserted.
+
+use super::shop::{Shop, now, on_machines};
+use crate::{cluster::leader, world::eventually};
+use std::{thread, time::Duration};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    PowerCut,
+    Partition,
+    HungDisk,
+    /// A drain and a reboot, as `cluster apply` does them.
+    Reboot,
+    AgentRestart,
+    /// The agents of the two other machines stop.
+    QuorumLoss,
+    /// The cluster's state goes back to before all other faults.
+    SnapshotRestore,
+    Switchover,
+}
+
+/// Longer than Patroni's lease.
+const OUTAGE: Duration = Duration::from_secs(30);
+
+/// Causes the fault, and ends it once the other machines write again and `at_least` has passed.
+fn cause(shop: &Shop<'_>, fault: Fault, victim: usize, at_least: Duration) {
+    let (machines, others) = (&shop.machines, [(victim + 1) % 3, (victim + 2) % 3]);
+    let (machine, name) = (&machines.all[victim], machines.all[victim].agent.name());
+    let last = || {
+        thread::sleep(at_least);
+        shop.await_writes(&others);
+    };
+    match fault {
+        Fault::PowerCut => {
+            machines.power_off(victim, &[]);
+            last();
+            machines.boot(victim);
+        }
+        Fault::Partition => {
+            machines.isolate(Some(victim));
+            last();
+            machines.isolate(None);
+        }
+        Fault::HungDisk => {
+            machine.disk.as_ref().unwrap().hang();
+            last();
+            machine.disk.as_ref().unwrap().recover();
+        }
+        Fault::Reboot => {
+            shop.sh_on(others[0], &format!("floe node drain -enable -yes -deadline 2m {name}")).ok();
+            assert!(machine.agent.terminate().success());
+            machines.power_off(victim, &[]);
+            last();
+            machines.boot(victim);
+            eventually("the node is eligible", || {
+                shop.sh_on(others[0], &format!("floe node eligibility -enable {name}")).code.filter(|code| *code == 0)
+            });
+        }
+        Fault::AgentRestart => {
+            assert!(machine.agent.terminate().success());
+            last();
+            machine.agent.start();
+        }
+        Fault::QuorumLoss => {
+            others.iter().for_each(|other| machines.all[*other].agent.kill());
+            last();
+            others.iter().for_each(|other| machines.all[*other].agent.launch());
+            others.iter().for_each(|other| machines.all[*other].agent.wait_ready());
+        }
+        Fault::SnapshotRestore => {
+            shop.sh("floe operator snapshot restore first.snap").ok();
+            last();
+        }
+        Fault::Switchover => drop(shop.sh("floe failover switchover db").ok()),
+    }
+}
+
+pub(super) fn make_leader(shop: &Shop<'_>, index: usize) {
+    let agents = Vec::from_iter(shop.machines.all.iter().map(|machine| machine.agent.clone()));
+    eventually("the machine leads", || {
+        let id = agents[index].api().try_get("/v1/agent/self")?["stats"]["client"]["node_id"].clone();
+        let leads = leader(&agents, &agents[index]).name() == agents[index].name();
+        if !leads {
+            shop.sh(&format!("floe operator raft transfer-leadership -peer-id {}", crate::api::text(&id)));
+        }
+        leads.then_some(())
+    });
+}
+
+/// Causes a fault on the machine at `offset` from the primary's, and checks the rows.
+fn measure(shop: &Shop<'_>, fault: Fault, offset: usize, leads: bool, at_least: Duration) {
+    let victim = (shop.settle() + offset) % 3;
+    make_leader(shop, if leads { victim } else { (victim + 1) % 3 });
+    let started = now();
+    cause(shop, fault, victim, at_least);
+    shop.settle();
+    let pause = shop.longest_pause(&[(victim + 1) % 3, (victim + 2) % 3], started);
+    let role = if offset == 0 { "primary" } else { "standby" };
+    eprintln!("| {fault:?} | {role}{} | {pause:.1} s | 0 of {} |", if leads { ", leader" } else { "" }, shop.verify());
+}
+
+#[test]
+fn the_loss_of_the_primary_loses_no_row() {
+    on_machines(&[0, 1, 2], |shop| {
+        shop.open();
+        for (fault, leads) in [(Fault::PowerCut, false), (Fault::PowerCut, true), (Fault::Partition, true), (Fault::HungDisk, true)] {
+            measure(shop, fault, 0, leads, Duration::from_secs(2));
+        }
+    });
+}
+
+#[test]
+fn planned_work_and_the_loss_of_floe_lose_no_row() {
+    on_machines(&[], |shop| {
+        shop.open();
+        shop.sh("floe operator snapshot save first.snap").ok();
+        for (fault, offset, at_least) in [
+            (Fault::Switchover, 0, Duration::ZERO),
+            (Fault::Reboot, 1, Duration::ZERO),
+            (Fault::Reboot, 0, Duration::ZERO),
+            (Fault::AgentRestart, 0, OUTAGE),
+            (Fault::QuorumLoss, 0, OUTAGE),
+            (Fault::SnapshotRestore, 0, OUTAGE),
+        ] {
+            measure(shop, fault, offset, true, at_least);
+        }
+        let started = now();
+        shop.sh("sed -i 's/memory = 512/memory = 500/' jobs.nix; floe deploy").ok();
+        shop.settle();
+        eprintln!("| Update | all | {:.1} s | 0 of {} |", shop.longest_pause(&[0, 1, 2], started), shop.verify());
+        eventually("no problem is open", || {
+            shop.sh("floe problems -json || true")
+                .json()
+                .as_array()
+                .filter(|open| open.iter().all(|problem| problem["Namespace"] != "shop"))
+                .map(drop)
+        });
+    });
+}
+
+/// `FLOE_FAULT_SEED` chooses another batch.
+#[test]
+fn random_faults_lose_no_row() {
+    use Fault::{AgentRestart, HungDisk, Partition, PowerCut, QuorumLoss, Reboot, SnapshotRestore, Switchover};
+    const KINDS: [Fault; 10] =
+        [PowerCut, PowerCut, Partition, Partition, HungDisk, Reboot, AgentRestart, QuorumLoss, SnapshotRestore, Switchover];
+    let seed: u64 = std::env::var("FLOE_FAULT_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut draws = (1..).map(move |draw| crate::histories::mix(seed, draw));
+    let mut below = move |limit: usize| usize::try_from(draws.next().unwrap()).unwrap() % limit;
+    on_machines(&[0, 1, 2], move |shop| {
+        shop.open();
+        shop.sh("floe operator snapshot save first.snap").ok();
+        for _ in 0..10 {
+            let (fault, offset) = (KINDS[below(KINDS.len())], [0, 0, 1, 2][below(4)]);
+            measure(shop, fault, offset, below(2) == 0, Duration::from_secs(below(25) as u64));
+        }
+    });
+}
