@@ -50,6 +50,7 @@ let
   # The scenarios of `floe cluster apply`.
   deployed = [
     "apply"
+    "failover"
     "install"
     "jobs-converge"
     "lifecycle"
@@ -73,6 +74,7 @@ builtins.listToAttrs (
       "apply"
       "autoscaled"
       "bridge-network"
+      "failover"
       "firewall"
       "gpu-cdi"
       "grow"

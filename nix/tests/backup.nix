@@ -21,6 +21,12 @@ let
       }).nixosConfigurations;
   plain = make { };
   sftp = make { inherit backup; };
+  archive.repository = "s3:https://s3.example.com/archives";
+  archived = make {
+    backup = backup // {
+      inherit archive;
+    };
+  };
   appendOnly = {
     secrets = "agenix";
     backup = {
@@ -35,6 +41,7 @@ in
 {
   # For the agent to validate.
   machines.client-with-a-repository = sftp.worker-1;
+  machines.client-with-an-archive = archived.worker-1;
 
   expected = {
     every-host-gets-the-repository = {
@@ -64,6 +71,13 @@ in
         false
         [ "backup-password" ]
       ];
+    };
+    the-archive-has-its-own-secrets = {
+      found = archived.worker-1.services.floe.configuration.backup.archive;
+      is = archive // {
+        password_file = "/run/floe-backup/archive_password_file";
+        environment_file = "/run/floe-backup/archive_environment_file";
+      };
     };
     the-sftp-server-has-a-fixed-key = {
       found = sftp.worker-1.environment.etc."floe/backup-known-hosts".text;

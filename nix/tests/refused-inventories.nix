@@ -644,6 +644,13 @@ in
     };
     says = "hosts.a.hetzner.ipv4: is false";
   };
+  archive-on-a-rest-server = {
+    inventory = with' {
+      cluster.backup.repository = "rest:https://backup.example.com/floe";
+      cluster.backup.archive.repository = "rest:https://backup.example.com/archives";
+    };
+    says = "cluster.backup.archive.repository: pgBackRest needs";
+  };
   backup-as-a-string = {
     inventory = with' { cluster.backup = "s3:https://s3.example.com/floe"; };
     says = "cluster.backup: must be a set";

@@ -31,7 +31,7 @@ pub(crate) struct Components {
     pub(crate) processes: Arc<Processes>,
     pub(crate) oom_kills: OomKills,
     /// The store of archives, which a reload may change.
-    pub(crate) archive: tokio::sync::watch::Sender<Option<crate::ArchiveStore>>,
+    pub(crate) archive: tokio::sync::watch::Sender<Option<crate::archive_store::ArchiveStore>>,
     /// The image store, or why it is unavailable.
     pub(crate) images: Result<Images, String>,
     /// The Nix package store, or why it is unavailable.

@@ -77,7 +77,7 @@ pub struct ClientConfig {
     /// The repository for backups of volumes.
     pub backup: Option<floe_restic::Repository>,
     /// The store of databases' archives.
-    pub archive: Option<crate::ArchiveStore>,
+    pub archive: Option<crate::archive_store::ArchiveStore>,
     /// Container image settings.
     pub images: ImageSettings,
     /// Whether Nix packages from other nodes are accepted without a signature by a trusted key.
@@ -146,7 +146,7 @@ pub struct ReloadableConfig {
     /// See [`ClientConfig::backup`].
     pub backup: Option<floe_restic::Repository>,
     /// See [`ClientConfig::archive`].
-    pub archive: Option<crate::ArchiveStore>,
+    pub archive: Option<crate::archive_store::ArchiveStore>,
     /// See [`ClientConfig::gc_max_allocs`].
     pub gc_max_allocs: usize,
     /// See [`ClientConfig::log_forwarders`].

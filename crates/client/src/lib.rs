@@ -28,13 +28,13 @@
 #![forbid(unsafe_code)]
 
 mod alloc_table;
+mod archive_store;
 mod closures;
 mod cni;
 mod components;
 mod config;
 mod container_policy;
 mod cores;
-mod databases;
 mod db;
 mod devices;
 mod disk_monitor;
@@ -75,10 +75,10 @@ mod usage;
 mod volume_commands;
 mod writers;
 
+pub use archive_store::{ArchiveSettings, ArchiveStore};
 pub use cni::config::CniSettings;
 pub use config::{ArtifactSettings, ClientConfig, ImageSettings, ReloadableConfig, Reserve, ResourceOverrides};
 pub use container_policy::ContainerPolicy;
-pub use databases::{ArchiveSettings, ArchiveStore};
 pub use devices::DEFAULT_CDI_DIRS;
 pub use drivers::filter::DriverFilter;
 pub use floe_artifacts::Limits as ArtifactLimits;

@@ -26,7 +26,7 @@ pub struct DatabaseRow {
     /// The database.
     pub key: DatabaseKey,
     /// The present generation; `None` until the members that begin it are chosen.
-    pub founding: Option<Founding>,
+    pub founding: Option<GenerationStart>,
     /// Whether the present generation has had a primary.
     pub has_started: bool,
     /// The member whose data must begin the next generation, because it was restored or an operator has chosen it.
@@ -47,7 +47,7 @@ pub struct DatabaseRow {
 
 /// The beginning of a generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founding {
+pub struct GenerationStart {
     /// The generation.
     pub generation: String,
     /// The members that may become its first primary, with their nodes.
@@ -81,7 +81,7 @@ pub enum DatabaseChange {
     /// Ends the sessions whose time is over.
     Expire(DatabaseKey),
     /// Begins a generation with these keys, if the row is unchanged since the index.
-    Found(DatabaseKey, u64, Founding, BTreeMap<String, String>),
+    Found(DatabaseKey, u64, GenerationStart, BTreeMap<String, String>),
     /// The leader changes a key of this generation.
     Direct(DatabaseKey, String, StoreWrite),
     /// Ends the present generation, if the row is unchanged since the index. The members' reports choose the next.

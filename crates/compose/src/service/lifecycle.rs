@@ -115,7 +115,10 @@ impl Service<'_> {
     pub(super) fn restart(&mut self) -> Result<(), Error> {
         // The number of restarts, and whether exit code 0 is final.
         let (mut limit, mut may_exit) = ((self.project.input.options.all_keys || self.outline.is_one_shot).then_some(0), true);
-        if self.project.input.options.all_keys
+        // A member that stayed stopped would leave its database without a standby.
+        if self.outline.has_failover {
+            (limit, may_exit) = (None, false);
+        } else if self.project.input.options.all_keys
             && !self.fields.has("restart")
             && !self.deploy.has("restart_policy")
             && !self.outline.is_one_shot

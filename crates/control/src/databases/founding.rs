@@ -8,7 +8,7 @@ use floe_model::{
 };
 use floe_state::{
     State,
-    databases::{DatabaseChange, DatabaseRow, Founding},
+    databases::{DatabaseChange, DatabaseRow, GenerationStart},
 };
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn candidates<'a>(state: &'a State, row: &'a DatabaseRow) -> Vec<Candidate<'a>> 
 }
 
 /// Whether the member still has the data for which it was chosen to begin the generation.
-pub(super) fn may_found(founding: &Founding, index: u32, alloc: &Allocation, report: &MemberReport) -> bool {
+pub(super) fn may_found(founding: &GenerationStart, index: u32, alloc: &Allocation, report: &MemberReport) -> bool {
     founding.founders.len() == 1 && founding.founders.get(&index) == Some(&alloc.node_id) && (founding.is_empty || report.has_data())
 }
 
@@ -63,12 +63,12 @@ pub(super) fn step(state: &State, row: &DatabaseRow, now: Timestamp) -> Option<D
 }
 
 /// The next generation, or what it waits for.
-pub(super) fn choose(state: &State, row: &DatabaseRow, now: Timestamp) -> Result<Founding, String> {
+pub(super) fn choose(state: &State, row: &DatabaseRow, now: Timestamp) -> Result<GenerationStart, String> {
     if state.is_being_restored(&row.key) {
         return Err("a restore is replacing the database".to_owned());
     }
     let all = candidates(state, row);
-    let begin = |generation: String, founders: &[Candidate<'_>]| Founding {
+    let begin = |generation: String, founders: &[Candidate<'_>]| GenerationStart {
         generation,
         founders: founders.iter().map(|member| (member.index, member.alloc.node_id.clone())).collect(),
         is_empty: founders.iter().all(|member| !member.report.has_data()),

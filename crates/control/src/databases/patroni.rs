@@ -6,7 +6,7 @@ use floe_model::{
 };
 use floe_state::{
     State,
-    databases::{DatabaseChange, DatabaseRow, Founding},
+    databases::{DatabaseChange, DatabaseRow, GenerationStart},
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ fn config(state: &State, row: &DatabaseRow, is_strict: bool, settings: &Value) -
 }
 
 /// The keys with which a generation begins.
-pub(super) fn first_keys(state: &State, row: &DatabaseRow, founding: &Founding) -> BTreeMap<String, String> {
+pub(super) fn first_keys(state: &State, row: &DatabaseRow, founding: &GenerationStart) -> BTreeMap<String, String> {
     let is_resumed = founding.founders.len() > 1;
     let first = founding.founders.keys().next().and_then(|index| row.members.get(index));
     let settings = json!(first.map(|joined| joined.report.settings.clone()).unwrap_or_default());

@@ -45,6 +45,7 @@ fn sample(kind: Kind, budget: &Budget) -> Value {
                 "complete",
                 "snapshot",
                 "postgres",
+                "primary",
             ];
             text(candidates.into_iter().find(|w| check(w).is_ok()).unwrap())
         }

@@ -3,7 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::Outcome,
-    databases::{DatabaseChange, DatabaseRow, Founding, Joined, MAX_SUPERSEDED},
+    databases::{DatabaseChange, DatabaseRow, GenerationStart, Joined, MAX_SUPERSEDED},
 };
 use floe_model::{
     AllocId, Allocation,
@@ -127,7 +127,7 @@ fn end_generation(row: &mut DatabaseRow, index: u64) {
     row.store.clear(index);
 }
 
-fn found(row: &mut DatabaseRow, founding: &Founding, keys: &BTreeMap<String, String>, index: u64) {
+fn found(row: &mut DatabaseRow, founding: &GenerationStart, keys: &BTreeMap<String, String>, index: u64) {
     // The data of a founder descends from the generation that it names.
     let founders = founding.founders.keys().filter_map(|member| row.members.get(member));
     let earlier: Vec<_> = founders.map(|joined| joined.report.generation.clone()).filter(|name| !name.is_empty()).collect();

@@ -1,11 +1,11 @@
 //! One start of a database's task: its command, the orders before its server starts, and the work while that runs.
 
 use super::{
-    ArchiveStore, archive, consul, hung_disk, script_arguments,
+    archive, consul, hung_disk, script_arguments,
     settings::{self, Endpoint, Patroni},
-    store::MOUNT_POINT,
 };
 use crate::{
+    archive_store::{ArchiveStore, MOUNT_POINT},
     events::{Event, send},
     host::Host,
     steps::Launch,

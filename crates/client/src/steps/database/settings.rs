@@ -1,6 +1,6 @@
 //! The configuration of Patroni and pgBackRest, and the settings that a task's command gives PostgreSQL.
 
-use super::store::HOME;
+use crate::archive_store::HOME;
 use floe_model::{
     StringMap,
     failover::MAX_MEMBERS,

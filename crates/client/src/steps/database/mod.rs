@@ -1,15 +1,32 @@
-//! Starts the task of a database with failover or an archive through [`crate::databases`], and a scratch task that recovers an archive.
+//! Runs a database with failover or an archive in its task, in place of the task's own command.
+//!
+//! `postgres.sh` reports the data directory and follows the servers' orders. While the server runs, the agent serves Patroni's sessions and
+//! keys, works on the archive, and restarts the task when the database is replaced.
+
+mod archive;
+mod consul;
+mod hung_disk;
+mod member;
+mod settings;
 
 use super::step::{Hook, Launch, Step, TaskHook};
 use crate::{
-    databases::{self, ArchiveStore, Member},
+    archive_store::ArchiveStore,
     events::{Event, send},
     host::Host,
 };
 use floe_model::{Allocation, disconnect::group_of};
 use floe_node::link::Link;
+use member::Member;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
+
+const SCRIPT: &str = include_str!("postgres.sh");
+
+/// The arguments of `sh` that run one of the script's actions.
+fn script_arguments(action: &str) -> Vec<String> {
+    ["-c", SCRIPT, "floe-postgres", action].map(str::to_owned).into()
+}
 
 pub(super) struct Database {
     pub(super) host: Arc<Host>,
@@ -41,9 +58,9 @@ impl Step for Database {
         Box::pin(async move {
             let (store, task) = (self.store.borrow().clone(), launch.draft.task.name.clone());
             if let Some(point) = super::scratch::setup(&launch.alloc).filter(|setup| setup.task == task).and_then(|setup| setup.archive) {
-                databases::prepare_recovery(launch, store, point).await?;
+                member::prepare_recovery(launch, store, point).await?;
             } else if is_database(launch) {
-                if let Some(warning) = databases::prepare(launch, store).await? {
+                if let Some(warning) = member::prepare(launch, store).await? {
                     send(&launch.events, Event::DriverMessage(task, format!("The archive does not work: {warning}"))).await;
                 }
                 self.attend(launch);

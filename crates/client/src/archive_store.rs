@@ -10,9 +10,9 @@ use std::{
 use url::Url;
 
 /// Where a task sees its part of a directory.
-pub(super) const MOUNT_POINT: &str = "/floe-archive";
+pub(crate) const MOUNT_POINT: &str = "/floe-archive";
 /// Where the server's user finds the files of [`Access::files`].
-pub(super) const HOME: &str = "/dev/shm/floe-postgres";
+pub(crate) const HOME: &str = "/dev/shm/floe-postgres";
 const SYSTEM_CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// The `backup.archive` block.
@@ -48,13 +48,13 @@ pub struct ArchiveStore {
 
 /// What a task needs to reach one archive.
 #[derive(Default)]
-pub(super) struct Access {
+pub(crate) struct Access {
     /// Options of pgBackRest.
-    pub(super) options: Vec<(&'static str, String)>,
+    pub(crate) options: Vec<(&'static str, String)>,
     /// Secret files, by their names in [`HOME`].
-    pub(super) files: Vec<(&'static str, String)>,
+    pub(crate) files: Vec<(&'static str, String)>,
     /// The CA certificates, which are too large for the secrets directory.
-    pub(super) certificates: Option<String>,
+    pub(crate) certificates: Option<String>,
 }
 
 fn parse_location(text: &str) -> Result<Location, String> {
@@ -121,7 +121,7 @@ impl ArchiveStore {
     }
 
     /// The directory to mount at [`MOUNT_POINT`], which is created. The store's own is not, because its disk may be unmounted.
-    pub(super) fn directory(&self, namespace: &Namespace, volume: &str) -> Result<Option<PathBuf>, String> {
+    pub(crate) fn directory(&self, namespace: &Namespace, volume: &str) -> Result<Option<PathBuf>, String> {
         let Location::Directory(store) = &self.location else { return Ok(None) };
         let store = store.canonicalize().map_err(|error| format!("backup.archive.repository: {}: {error}", store.display()))?;
         let path = store.join(subdirectory(namespace, volume));
@@ -137,7 +137,7 @@ impl ArchiveStore {
     }
 
     /// Reads the secret files. Each volume has its own password, so a task that has the store's key cannot read another archive.
-    pub(super) fn access(&self, namespace: &Namespace, volume: &str) -> Result<Access, String> {
+    pub(crate) fn access(&self, namespace: &Namespace, volume: &str) -> Result<Access, String> {
         let (own, settings) = (subdirectory(namespace, volume), &self.settings);
         let password = read("password_file", &settings.password_file)?;
         let derived = hex::encode(Sha256::digest(format!("{own}\n{}", password.trim())));

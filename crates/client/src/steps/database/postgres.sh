@@ -5,6 +5,7 @@
 #        archive | base-backup TYPE | drop STANZA   in the running task
 #
 # The agent and this script exchange files in the secrets directory: the script reports what PGDATA has, and gets an order for each report.
+# shellcheck disable=SC2016,SC2030,SC2031 # sql sets its variables only for its client, and sh -c expands its own
 set -eu
 action=$1
 shift
