@@ -39,8 +39,12 @@ pkgs: {
             echo "$POSTGRES_PASSWORD" | initdb --username postgres --encoding UTF8 --auth scram-sha-256 --pwfile /dev/stdin
             echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
           fi
-          exec postgres -h 0.0.0.0 -k /tmp
+          exec postgres -h 0.0.0.0 -k /tmp "$@"
         ''
+        # Patroni gets the settings after this word too.
+        "postgres"
+        "-c"
+        "max_connections=200"
       ];
     };
     volume_mount = {

@@ -141,8 +141,8 @@ impl ArchiveStore {
         let (own, settings) = (subdirectory(namespace, volume), &self.settings);
         let password = read("password_file", &settings.password_file)?;
         let derived = hex::encode(Sha256::digest(format!("{own}\n{}", password.trim())));
-        let mut access = Access::default();
-        access.options = vec![("repo1-cipher-type", "aes-256-cbc".to_owned()), ("repo1-cipher-pass", derived)];
+        let options = vec![("repo1-cipher-type", "aes-256-cbc".to_owned()), ("repo1-cipher-pass", derived)];
+        let mut access = Access { options, ..Access::default() };
         let file = |key, path: &Option<PathBuf>| read(key, path.as_deref().unwrap_or(Path::new(SYSTEM_CERTIFICATES)));
         match &self.location {
             Location::Directory(_) => access.options.push(("repo1-path", MOUNT_POINT.to_owned())),

@@ -2,7 +2,7 @@
 
 import type { VNode } from "preact";
 import type { AllocStub } from "../api/types";
-import { explainAlloc } from "../lib/diagnose";
+import { explainAlloc, failingChecks } from "../lib/diagnose";
 import { shortId, sum } from "../lib/format";
 import { links } from "../state/router";
 import { Ago, Badge } from "./basics";
@@ -16,7 +16,7 @@ export function allocState(alloc: AllocRow): string {
   if (alloc.ClientStatus === "complete" && alloc.ClientDescription === "allocation exceeded max_run_duration") return "timed out";
   if (!isLive(alloc)) return alloc.ClientStatus;
   if (alloc.DesiredStatus !== "run") return "stopping";
-  const fails = Object.values(alloc.Checks ?? {}).some((check) => check.Status === "critical" && check.Output);
+  const fails = failingChecks(alloc).length > 0;
   return alloc.ClientStatus === "running" && fails ? "unhealthy" : alloc.ClientStatus;
 }
 

@@ -93,7 +93,7 @@ export function explainAlloc(alloc: Alloc): Finding | undefined {
       link: { href: links.logs(alloc.ID, task), label: "Logs" },
     };
   }
-  const checks = Object.values(alloc.Checks ?? {}).filter((check) => check.Status === "critical" && check.Output);
+  const checks = failingChecks(alloc);
   if (alloc.ClientStatus === "running" && alloc.DesiredStatus === "run" && checks.length) {
     const cause = checks.map((check) => `Check ${check.Name} of service ${check.Service} fails: ${checkText(check.Output)}`);
     return { cause, next: "Look for the reason in the check's output and the task's logs.", link: { href: `${href}/logs`, label: "Logs" } };
@@ -104,4 +104,11 @@ export function explainAlloc(alloc: Alloc): Finding | undefined {
     next: "Its events show each step.",
     link: { href, label: "Task events" },
   };
+}
+
+/** A check with a role fails in the other role, so it counts only while the instance has neither. */
+export function failingChecks({ Checks }: Pick<AllocStub, "Checks">): NonNullable<AllocStub["Checks"]>[string][] {
+  const all = Object.values(Checks ?? {});
+  const hasRole = all.some((check) => check.Role && check.Status === "passing");
+  return all.filter((check) => check.Status === "critical" && check.Output && !(check.Role && hasRole));
 }

@@ -16,7 +16,7 @@ pub(crate) enum FailoverCommand {
     Switchover(DatabaseArgs),
     /// Delete a standby's data, and copy it from the primary
     Rebuild(MemberArgs),
-    /// Go on from one member of a database that has no primary; commits that it lacks are lost
+    /// Go on from one member of a database that has no primary, and delete the other copies
     Force(MemberArgs),
 }
 

@@ -37,7 +37,8 @@ pub(super) async fn command(client: &ApiClient, command: &FailoverCommand) -> an
             change_member(client, member, FailoverAction::Rebuild, &question).await
         }
         FailoverCommand::Force(member) => {
-            let question = format!("Go on from the copy on node {}? Commits that only the other members have are lost.", member.node);
+            let question =
+                format!("Go on from the copy on node {}? The other copies are deleted, with the commits that only they have.", member.node);
             change_member(client, member, FailoverAction::Force, &question).await
         }
     }

@@ -382,7 +382,9 @@ impl<'a> Monitor<'a> {
         let is_starting = alloc.instance().assess().is_starting;
         let is_early = self.is_brief && alloc.task_states.values().all(|task| task.started_at.plus(START_TIME).0 > output::now_nanos());
         let mut awaited = Vec::new();
-        for (key, check) in alloc.checks.iter().filter(|(_, check)| !is_early || check.status == CheckStatus::Passing) {
+        // A check with a role fails in the other role, and during each handover.
+        let checks = floe_model::role::health_checks(&alloc.checks).filter(|(_, check)| check.role.is_none() || is_starting);
+        for (key, check) in checks.filter(|(_, check)| !is_early || check.status == CheckStatus::Passing) {
             let passes = check.status == CheckStatus::Passing;
             // Skip checks that have no result yet: they are critical and have no output.
             let (result, reason) = (
@@ -411,7 +413,9 @@ impl<'a> Monitor<'a> {
 
 /// The servers have only the output from when a check began to fail. That stays if the node does not respond.
 pub(super) async fn refresh_failing_checks(client: &ApiClient, alloc: &mut AllocationListStub) {
-    if !is_running(alloc) || alloc.checks.values().all(|check| check.status == CheckStatus::Passing || check.output.is_empty()) {
+    if !is_running(alloc)
+        || floe_model::role::health_checks(&alloc.checks).all(|(_, check)| check.status == CheckStatus::Passing || check.output.is_empty())
+    {
         return;
     }
     let request = client.call(floe_api::route::endpoint::AllocationChecks(alloc.id.to_string()), &[], &());

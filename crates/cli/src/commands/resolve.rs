@@ -6,6 +6,7 @@ use floe_api::{
     ApiClient, Rows,
     types::{AllocationListStub, JobListStub, NodeListStub},
 };
+use floe_model::role::MemberRole;
 use floe_model::{Nanos, ids::DEFAULT_NAMESPACE};
 
 /// Maximum number of candidates listed in an error.
@@ -109,14 +110,16 @@ pub(super) async fn latest_run(client: &ApiClient, job: &str) -> anyhow::Result<
     Ok(latest.id.to_string())
 }
 
-/// Picks an allocation of a job or of its latest run. Prefers one that has `task`, then a running one, then the newest.
+/// Picks an allocation of a job or of its latest run. Prefers one that has `task`, then a running one, then a primary, then the newest.
 pub(super) async fn newest_alloc(client: &ApiClient, job: &str, task: Option<&str>) -> anyhow::Result<AllocationListStub> {
     let mut allocs = client.job_allocations(job, 0, Nanos::ZERO).await?.value;
     if allocs.is_empty() {
         allocs = client.job_allocations(&latest_run(client, job).await?, 0, Nanos::ZERO).await?.value;
     }
     let has_task = |alloc: &AllocationListStub| task.is_some_and(|task| alloc.task_states.contains_key(task));
-    let newest = allocs.into_iter().max_by_key(|alloc| (has_task(alloc), super::monitor::is_running(alloc), alloc.create_index));
+    let is_primary = |alloc: &AllocationListStub| MemberRole::of(&alloc.checks) == Some(MemberRole::Primary);
+    let newest =
+        allocs.into_iter().max_by_key(|alloc| (has_task(alloc), super::monitor::is_running(alloc), is_primary(alloc), alloc.create_index));
     newest.with_context(|| format!("job {job:?} has no allocation"))
 }
 

@@ -44,6 +44,9 @@ pub(super) async fn act(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     }
     let (request, job) = (request.value, state.job(&ctx.job_key(&id)).ok_or_else(|| Failure::not_found("job"))?);
     let key = database(job, &request.task_group)?;
+    if job.stop {
+        return Err(Failure::bad(format!("job {:?} is stopped", job.id)));
+    }
     let action = request.action.parse().map_err(|error: String| Failure::bad(format!("Action: {error}")))?;
     if action != FailoverAction::Switchover {
         ctx.check_capability(&job.namespace, Capability::HostVolumeDelete)?;
@@ -66,6 +69,7 @@ fn database(job: &Job, group: &str) -> Result<DatabaseKey, Failure> {
     let groups = job.task_groups.iter().filter(|own| own.is_replicated_database() && (group.is_empty() || own.name == group));
     match groups.filter_map(|own| DatabaseKey::of(job.key(), own)).collect::<Vec<_>>().as_slice() {
         [only] => Ok(only.clone()),
+        [] if group.is_empty() => Err(Failure::bad(format!("this needs a group with failover.database, and job {:?} has none", job.id))),
         [] => Err(Failure::bad(format!("job {:?} has no such group with failover.database", job.id))),
         _ => Err(Failure::bad(format!("job {:?} has several databases; name the group", job.id))),
     }
@@ -109,7 +113,7 @@ fn force(state: &State, key: &DatabaseKey, index: u32) -> Result<Command, Failur
         return Err(Failure::bad("the database has a primary, which has the latest commits"));
     }
     let joined = row.and_then(|row| row.members.get(&index)).filter(|joined| joined.has_run || joined.report.has_data());
-    if !joined.and_then(|joined| state.alloc(&joined.alloc)).is_some_and(|alloc| !alloc.is_terminal()) {
+    if joined.and_then(|joined| state.alloc(&joined.alloc)).is_none_or(|alloc| alloc.is_terminal()) {
         return Err(Failure::bad("that member does not run, or has no data"));
     }
     Ok(DatabaseChange::Seed(key.clone(), index).into())

@@ -14,6 +14,7 @@ use floe_api::{
     ApiClient,
     types::{AllocRestartRequest, AllocationListStub},
 };
+use floe_model::role::{MemberRole, health_checks};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, behaviour::Behaviour, phrase::Phrase,
     service::CheckStatus,
@@ -96,8 +97,11 @@ fn select(job: &Job, mut allocs: Vec<AllocationListStub>, args: &RestartArgs) ->
     }
     allocs.retain(|a| a.client_status == AllocClientStatus::Running);
     allocs.retain(|a| is_selected(&args.group, &a.task_group) && a.task_states.keys().any(|task| is_selected(&args.task, task)));
-    // Restart those with a failing check first: the others may be all that still serves.
-    allocs.sort_by_cached_key(|a| (a.checks.values().all(|check| check.status == CheckStatus::Passing), a.name.clone()));
+    // Restart those with a failing check first: the others may be all that still serves. A primary comes last.
+    allocs.sort_by_cached_key(|a| {
+        let is_well = health_checks(&a.checks).all(|(_, check)| check.status == CheckStatus::Passing);
+        (MemberRole::of(&a.checks) == Some(MemberRole::Primary), is_well, a.name.clone())
+    });
     Ok(allocs)
 }
 

@@ -358,6 +358,9 @@ async fn result(client: &ApiClient, operation: &Operation) -> String {
         ),
         Some(_) => "Its allocations start there.".to_owned(),
     };
+    if operation.is_from_archive {
+        return format!("{data} is now in {target}.{pause}\n{rest}");
+    }
     format!("{data} is now in {target} ({size}).\nConsistency: {used}{pause}\n{rest}")
 }
 

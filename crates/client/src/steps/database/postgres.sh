@@ -74,15 +74,13 @@ on_signal() {
 }
 
 is_empty() { [ -z "$(ls -A "$PGDATA" 2>/dev/null)" ]; }
+is_of_member() { [ -e "$PGDATA/standby.signal" ] || [ -e "$PGDATA/backup_label" ] || grep -qF "$home/" "$PGDATA/postmaster.opts" 2>/dev/null; }
 
 describe_data() {
   if is_empty; then
     echo data=empty
   elif [ -s "$PGDATA/global/pg_control" ] && [ ! -e "$PGDATA/floe-discarded" ]; then
-    state=standalone
-    [ ! -e "$PGDATA/standby.signal" ] && [ ! -e "$PGDATA/backup_label" ] || state=member
-    ! grep -qF "$home/" "$PGDATA/postmaster.opts" 2>/dev/null || state=member
-    echo "data=$state"
+    if is_of_member; then echo data=member; else echo data=standalone; fi
     echo "generation=$(cat "$marker" 2>/dev/null)"
     for file in "$PGDATA"/pg_wal/????????????????????????; do timeline=${file##*/}; done
     echo "timeline=${timeline%????????????????}"
@@ -150,19 +148,29 @@ add_line() {
   mv "$1.floe" "$1"
 }
 
-# Makes the data the beginning of a generation. The task's own command creates the database, with its accounts and init scripts.
-found() {
-  if [ "$action" = member ] || is_empty; then
-    rm -f "$PGDATA/standby.signal"
-    start_server "$@" || fail "the task's own command has ended before its server took writes"
-    if [ "$action" = member ]; then
-      sql <<END
+admit_patroni() {
+  sql <<END
 SELECT 'CREATE ROLE floe_failover' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'floe_failover') \gexec
 SET password_encryption = 'scram-sha-256';
 ALTER ROLE floe_failover LOGIN SUPERUSER REPLICATION PASSWORD '$(cat "$home/password")';
 END
-      sql --command "SELECT 'floe: Patroni does not get this setting from a script; put it into args or postgresql.conf: ' || name FROM pg_settings
-        WHERE source = 'command line' AND NOT name = ANY (string_to_array('$FLOE_KNOWN_SETTINGS', ' '))" >&2
+}
+
+# Makes the data the beginning of a generation. The task's own command creates the database, with its accounts and init scripts.
+found() {
+  if [ "$action" = member ] && is_of_member; then
+    # The task's own command may have changed since it last ran, and an emergency is no time to find out whether it works.
+    rm -f "$PGDATA/standby.signal"
+    prepare_directory
+    start_copy || fail "PostgreSQL does not start on this copy: $(grep 'FATAL\|PANIC' "$home/log")"
+    admit_patroni
+    stop_server
+  elif [ "$action" = member ] || is_empty; then
+    start_server "$@" || fail "the task's own command has ended before its server took writes"
+    if [ "$action" = member ]; then
+      admit_patroni
+      sql --command "SELECT 'floe: Patroni does not get this setting from a script; put it into args, after the word postgres: ' || name
+        FROM pg_settings WHERE source = 'command line' AND NOT name = ANY (string_to_array('$FLOE_KNOWN_SETTINGS', ' '))" >&2
     fi
     stop_server
   fi

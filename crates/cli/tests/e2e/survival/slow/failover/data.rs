@@ -172,3 +172,22 @@ fn a_single_database_outlasts_a_full_archive_and_goes_back() {
         shop.sh(&format!("umount -l {store}")).ok();
     });
 }
+
+#[test]
+fn a_forced_member_goes_on_without_the_others_and_without_its_command() {
+    on_machines(&[], |shop| {
+        shop.open();
+        shop.sh(r#"sed -i 's|volume_driver|args = [ "false" ]; &|' jobs.nix; floe deploy"#).ok();
+        let primary = shop.settle();
+        let name = |offset: usize| shop.machines.all[(primary + offset) % 3].agent.name();
+        shop.sh("floe job stop db").ok();
+        shop.sh(&format!("floe node eligibility -disable {}; floe node eligibility -disable {}", name(0), name(1))).ok();
+        shop.sh("floe job start -detach db").ok();
+        eventually("the member is forced", || {
+            shop.sh(&format!("floe failover force -yes -node {} db", name(2))).code.filter(|code| *code == 0)
+        });
+        shop.await_writes(&[0, 1, 2]);
+        shop.sh(&format!("floe node eligibility -enable {}; floe node eligibility -enable {}", name(0), name(1))).ok();
+        assert_eq!(shop.settle(), (primary + 2) % 3);
+    });
+}

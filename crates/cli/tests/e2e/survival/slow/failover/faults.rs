@@ -126,8 +126,14 @@ fn planned_work_and_the_loss_of_floe_lose_no_row() {
             measure(shop, fault, offset, true, at_least);
         }
         let started = now();
-        shop.sh("sed -i 's/memory = 512/memory = 500/' jobs.nix; floe deploy").ok();
+        let command = r#"args = [ "/start" "start_postgres" "postgres" "-c" "max_connections=150" ];"#;
+        let output = shop.sh(&format!("sed -i 's|volume_driver|{command} &|' jobs.nix; floe deploy 2>&1")).ok();
+        assert!(!output.contains("critical"), "{output}");
         shop.settle();
+        assert_eq!(
+            shop.sh("floe exec -job db psql -U shop -Atc \"SELECT pg_is_in_recovery(), current_setting('max_connections')\"").ok(),
+            "f|150\n"
+        );
         eprintln!("| Update | all | {:.1} s | 0 of {} |", shop.longest_pause(&[0, 1, 2], started), shop.verify());
         eventually("no problem is open", || {
             shop.sh("floe problems -json || true")
