@@ -29,8 +29,7 @@ let
       ssh_key_file = store.sshKeyFile;
     };
   secrets =
-    secretsOf backup
-    // lib.mapAttrs' (key: lib.nameValuePair "archive_${key}") (secretsOf archive);
+    secretsOf backup // lib.mapAttrs' (key: lib.nameValuePair "archive_${key}") (secretsOf archive);
   copyOf = key: "/run/${directory}/${key}";
   # The agent's settings for the repository or the archive. `prefix` is that of the store's copies.
   settingsOf =
