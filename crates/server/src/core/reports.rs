@@ -61,19 +61,34 @@ pub(crate) fn start(consensus: Consensus, supervisor: &Supervisor) -> Reports {
 }
 
 async fn write_batch(consensus: &Consensus, first: Queued, inbox: &mut mpsc::Receiver<Queued>) {
-    let (mut batch, mut waiting, view) = (Batch::default(), Vec::new(), consensus.view());
-    let mut next = Some(first);
-    while let Some(Queued { report, reply, reserved }) = next {
-        batch.add(&view, report);
-        waiting.push((reply, reserved));
-        next = if batch.updates.len() + batch.repeated.len() < MAX_UPDATES { inbox.try_recv().ok() } else { None };
+    let (batch, waiting) = collect(&consensus.view(), first, inbox);
+    if waiting.is_empty() {
+        return;
     }
-    drop(view);
     let result = batch.commit(consensus).await.map_err(|error| ReportError(error.to_string()));
     for (reply, _) in waiting {
         // The node may have disconnected.
         let _ = reply.send(result.clone());
     }
+}
+
+type Waiting = (oneshot::Sender<Result<u64, ReportError>>, Option<OwnedSemaphorePermit>);
+
+/// Takes the next batch from the queue. A report whose node has stopped waiting is left out: on a server that is cut off, reports wait
+/// until the partition heals, and by then the node may have sent newer statuses to another server.
+fn collect(view: &State, first: Queued, inbox: &mut mpsc::Receiver<Queued>) -> (Batch, Vec<Waiting>) {
+    let (mut batch, mut waiting) = (Batch::default(), Vec::new());
+    let mut next = Some(first);
+    while let Some(Queued { report, reply, reserved }) = next {
+        if reply.is_closed() {
+            tracing::debug!(node = %report.node_id, "dropped a report that its node has given up");
+        } else {
+            batch.add(view, report);
+            waiting.push((reply, reserved));
+        }
+        next = if batch.updates.len() + batch.repeated.len() < MAX_UPDATES { inbox.try_recv().ok() } else { None };
+    }
+    (batch, waiting)
 }
 
 #[derive(Default)]
@@ -171,6 +186,19 @@ mod tests {
         assert_eq!(written(running(), &["stored"]), [""; 0]);
         assert_eq!(written(running(), &["stored", "new"]), ["new"]);
         assert_eq!(written(running(), &["new", "stored"]), ["new", "stored"]);
+    }
+
+    #[test]
+    fn a_report_that_its_node_has_given_up_is_not_written() {
+        let queued = |text| {
+            let (reply, response) = oneshot::channel();
+            (Queued { report: Report { node_id: "n".into(), allocs: vec![status(text)] }, reply, reserved: None }, response)
+        };
+        let (awaited, _response) = queued("new");
+        let (queue, mut inbox) = mpsc::channel(1);
+        assert!(queue.try_send(queued("old").0).is_ok());
+        let (batch, waiting) = collect(&running(), awaited, &mut inbox);
+        assert_eq!((batch.updates, waiting.len()), (vec![status("new")], 1));
     }
 
     #[test]
