@@ -123,9 +123,6 @@ in
       };
     environment.etc."floe/backup-known-hosts" = knownHostsOf backup;
     environment.etc."floe/archive-known-hosts" = knownHostsOf archive;
-    systemd.tmpfiles.rules = lib.optional (
-      archive.repository != null && lib.hasPrefix "/" archive.repository
-    ) "d '${archive.repository}' 0700 root root -";
     # For reading a backup without floe.
     environment.systemPackages = lib.optional isSet pkgs.restic;
 

@@ -63,6 +63,11 @@ fn request(database: &DatabaseArgs, action: FailoverAction) -> FailoverRequest {
 
 async fn change_member(client: &ApiClient, member: &MemberArgs, action: FailoverAction, question: &str) -> anyhow::Result<View> {
     let job = resolve::job(client, &member.database.job).await?;
+    let members: Vec<_> = read(client, &job).await?.into_iter().flat_map(|group| group.members).collect();
+    if !member.yes && members.iter().all(|own| own.node_name != member.node) {
+        // The servers also take a node's ID, and a node whose member is not running.
+        resolve::node(client, &member.node).await?;
+    }
     ensure!(member.yes || confirm(question)?, "cancelled");
     let mut request = request(&member.database, action);
     request.node.clone_from(&member.node);
@@ -92,6 +97,20 @@ async fn switchover(client: &ApiClient, database: &DatabaseArgs) -> anyhow::Resu
 pub(super) async fn of_job(client: &ApiClient, job: &Job) -> anyhow::Result<View> {
     let is_replicated = job.task_groups.iter().any(|group| group.has_roles() || group.has_archive());
     Ok(if is_replicated { sections(&read(client, job.id.as_str()).await?) } else { View::default() })
+}
+
+/// For a command that does not wait for a member, because that may have no node until a machine is replaced.
+pub(super) async fn warn_of_missing_members(client: &ApiClient, job: &Job) -> anyhow::Result<()> {
+    for group in read(client, job.id.as_str()).await? {
+        let (all, behind) = (group.members.len(), group.members.iter().filter(|member| member.role == MemberRole::Behind).count());
+        if behind > 0 {
+            let (ready, id, namespace) = (all - behind, &job.id, &job.namespace);
+            output::warning(&format!(
+                "job {id:?} has only {ready} of its {all} members, and each needs a node of its own: see floe failover status -namespace {namespace} {id}"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The tables of members and of archives.

@@ -15,7 +15,7 @@ use floe_api::{
     types::{VolumeOperationDetails, VolumeOverview},
 };
 use floe_model::{
-    AllocClientStatus, Job, JobType, Nanos, NodeId,
+    AllocClientStatus, Job, JobType, Nanos, NodeId, TaskGroup,
     app::{is_pin, pinned_node},
     health::{Asker, Health},
     node::STORAGE_FAULT,
@@ -113,6 +113,9 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     );
     for job in loss.jobs.iter().filter(|job| job.job_type == JobType::Service) {
         await_start(&client.in_namespace(job.namespace.as_str()), job, &loss.id).await?;
+    }
+    for job in loss.jobs.iter().filter(|job| job.task_groups.iter().any(TaskGroup::is_replicated_database)) {
+        super::failover::warn_of_missing_members(&client.in_namespace(job.namespace.as_str()), job).await?;
     }
     let result = match loss.volumes.is_empty() && loss.stale_copies.iter().any(|copy| copy.volume.node_id == loss.id) {
         true => format!("Node {} is replaced. Its data had left it before; floe volume status shows where that is.", loss.name),

@@ -204,3 +204,19 @@ pub fn can_make(state: &State, namespace: &Namespace, (volume, content): &(DataV
     let can_create = volume.is_named || floe_scheduler::volumes::choose_node(state, &super::errand::empty_volume(state, &place)).is_ok();
     can_create && (matches!(content, Content::Empty) || crate::volumes::select::capable_node(state, &place, true).is_ok())
 }
+
+/// For a deploy that names a time: a warning for each volume that gets its latest backup instead, such as the uploads beside a database.
+///
+/// # Errors
+/// If the steps fill volumes, and the time applies to none of them.
+pub fn without_archive(steps: &[DataStep]) -> Result<Vec<String>, String> {
+    let fills = steps.iter().filter(|step| step.action == DataAction::Fill);
+    let (archived, others): (Vec<_>, Vec<_>) = fills.partition(|step| step.operation.as_ref().is_some_and(|own| own.archive.is_some()));
+    if archived.is_empty() && !others.is_empty() {
+        return Err("none of these volumes is a PostgreSQL database with an archive; without -at, each gets its latest backup".to_owned());
+    }
+    Ok(others
+        .iter()
+        .map(|step| format!("{} gets its latest backup, because -at applies only to PostgreSQL's archives", step.volume))
+        .collect())
+}

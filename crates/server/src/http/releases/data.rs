@@ -86,6 +86,7 @@ impl<'q> Asked<'q> {
         match &asked.from {
             _ if asked.has_steps() && state.cluster_version() < DATA_STEPS_SINCE => Err(not_final("a release with data steps")),
             Some(from) if *from == "*" => Err(Failure::bad("-from names one namespace")),
+            _ if asked.at.is_some() && asked.upgrade.is_some() => Err(Failure::bad("-at and -upgrade need a deploy each")),
             None if asked.at.is_some() => Err(Failure::bad("-at is for -from")),
             None if asked.ignores_errors && asked.upgrade.is_none() => Err(Failure::bad("ignore_errors is for upgrade and from")),
             _ => Ok(asked),
@@ -100,7 +101,7 @@ impl<'q> Asked<'q> {
         Rights {
             rigor: if self.ignores_errors { Rigor::IgnoreErrors } else { otherwise },
             is_privileged: ctx.principal.is_operator(),
-            archive: self.at.filter(|_| self.upgrade.is_none()),
+            archive: self.at,
         }
     }
 
@@ -192,6 +193,9 @@ pub(super) async fn prepare(ctx: &Ctx, state: &State, deploy: &Deploy) -> Result
     prepared.warnings.extend(warnings);
     // An upgrade comes last, because the app is down from its second step on.
     prepared.steps = run_blocking(|| provide::plan(state, deploy, &made, &prepared.new_volumes, asked.rights(ctx, Rigor::Normal)))?;
+    if asked.at.is_some() {
+        prepared.warnings.extend(provide::without_archive(&prepared.steps).map_err(|reason| Failure::bad(format!("-at: {reason}")))?);
+    }
     if let Some(upgrade) = upgrade {
         prepared.steps.extend(run_blocking(|| upgrade.plan(state, deploy, asked.rights(ctx, Rigor::Strict)))?);
     }

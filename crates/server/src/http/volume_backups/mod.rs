@@ -81,7 +81,7 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
         let mut namespaces = known.owners.iter().chain(known.users.iter().map(|user| &user.job.namespace));
         let namespace = namespaces.find(|namespace| ctx.selects_namespace(namespace)).or(known.owners.is_empty().then_some(&unowned))?;
         let mut row = views::overview(ctx, known, namespace, now);
-        views::add_database(ctx, &state, known, &mut row);
+        views::add_database(ctx, &state, known, &mut row, now);
         if let Some(mismatch) = state.volume_mark(&known.volume.key()).and_then(|mark| mark.mismatch()).filter(|_| known.hold.is_none()) {
             row.hold = format!("{} {mismatch}", known.volume);
         }

@@ -160,19 +160,28 @@ pub(super) fn backup(backup: &floe_restic::SavedVolume) -> VolumeBackup {
 }
 
 /// Adds what a volume has as a copy of a database with failover or an archive.
-pub(super) fn add_database(ctx: &Ctx, state: &floe_state::State, known: &KnownVolume, row: &mut VolumeOverview) {
+pub(super) fn add_database(
+    ctx: &Ctx,
+    state: &floe_state::State,
+    known: &KnownVolume,
+    row: &mut VolumeOverview,
+    now: floe_model::Timestamp,
+) {
     let jobs = known.users.iter().filter_map(|user| state.job(&user.job)).filter(|job| job.uses_failover_features());
     let Some((job, (key, _))) =
         jobs.filter(|job| job.namespace == row.namespace).find_map(|job| Some((job, state.database_on(&known.volume)?)))
     else {
         return;
     };
-    row.archive = crate::http::failover::groups(ctx, state, job)
-        .into_iter()
-        .flatten()
-        .into_iter()
-        .find(|group| group.task_group == key.group)
-        .and_then(|group| group.archive);
+    row.archive = crate::http::failover::groups_at(
+        state,
+        job,
+        now,
+        ctx.check_capability(&job.namespace, floe_model::acl::Capability::ReadLogs).is_ok(),
+    )
+    .into_iter()
+    .find(|group| group.task_group == key.group)
+    .and_then(|group| group.archive);
     row.main_copy = state.database_copies(&known.volume).into_iter().next().map(|first| first.node_name).unwrap_or_default();
     row.has_primary = state.database(&key).is_some_and(|database| database.leader().is_some());
 }

@@ -111,7 +111,8 @@ fn one_machine_is_replaced_and_then_all_are_lost() {
         machines.power_off(2, &[]);
         wipe(2);
         shop.await_writes(&[0, 1]);
-        eventually("the node is replaced", || shop.sh("floe node replace -yes -with n1 n3").code.filter(|code| *code == 0));
+        let replace = || Some(shop.sh("floe node replace -yes -with n1 n3 2>&1")).filter(|outcome| outcome.code == Some(0));
+        assert!(eventually("the node is replaced", replace).stdout.contains("has only 2 of its 3 members"));
         machines.join(2);
         shop.settle();
         shop.verify();
