@@ -45,7 +45,13 @@ pub(super) fn step(state: &State, row: &DatabaseRow) -> Option<DatabaseChange> {
     (is_due && !standbys.is_empty()).then(|| request_switchover(row)).flatten()
 }
 
-/// Asks for a switchover, unless one is under way or there is no primary.
+/// Whether the key of an earlier switchover is left. Patroni empties that key, and the session of the former primary goes on holding it.
+pub fn has_spent_request(row: &DatabaseRow) -> bool {
+    row.store.get(patroni::FAILOVER_KEY).is_some_and(|request| !request.value.contains("leader"))
+}
+
+/// Asks for a switchover, unless one is under way or there is no primary. If the row [has a spent request](has_spent_request), the change
+/// only deletes that, and the caller must ask again.
 ///
 /// The request names no successor, because Patroni would promote a named one even if it lacked acknowledged commits. It belongs to the
 /// primary's session, so that it does not outlive the primary.
@@ -56,7 +62,6 @@ pub fn request_switchover(row: &DatabaseRow) -> Option<DatabaseChange> {
     let value = serde_json::json!({ "leader": member_name(row.leader()?) }).to_string();
     let acquire = row.store.get(LEADER_KEY)?.session.clone();
     let key = patroni::FAILOVER_KEY.to_owned();
-    // An earlier primary's session may still have the emptied key.
     let write = match row.store.get(&key) {
         Some(old) => StoreWrite::Delete { cas: Some(old.modify_index), key },
         None => StoreWrite::Put { key, value, cas: Some(0), acquire },

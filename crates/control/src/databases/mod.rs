@@ -7,7 +7,7 @@ mod orders;
 pub mod patroni;
 mod status;
 
-pub use handover::{replaceable, request_switchover};
+pub use handover::{has_spent_request, replaceable, request_switchover};
 pub use orders::{must_restart, order};
 pub use status::groups_of;
 

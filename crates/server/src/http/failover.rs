@@ -55,6 +55,11 @@ pub(super) async fn act(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         FailoverAction::Switchover if !request.node.is_empty() => {
             return Err(Failure::bad("Patroni chooses the new primary; name no node"));
         }
+        FailoverAction::Switchover if state.database(&key).is_some_and(|row| databases::has_spent_request(row)) => {
+            // This command only deletes what the last switchover has left.
+            ctx.write(switchover(&state, &key)?).await?;
+            switchover(&ctx.current_state().await?, &key)?
+        }
         FailoverAction::Switchover => switchover(&state, &key)?,
         FailoverAction::Rebuild => rebuild(&state, &key, member(&state, &key, &request.node)?)?,
         _ => force(&state, &key, member(&state, &key, &request.node)?)?,

@@ -23,6 +23,11 @@ enum Fault {
 /// Longer than Patroni's lease.
 const OUTAGE: Duration = Duration::from_secs(30);
 
+/// Runs an operator's command. The previous fault may have left an election under way, and the error then says to try again.
+fn operate(shop: &Shop<'_>, machine: usize, line: &str) {
+    eventually(line, || Some(shop.sh_on(machine, line)).filter(|outcome| !outcome.stderr.contains("no cluster leader"))).ok();
+}
+
 /// Causes the fault, and ends it once the other machines write again and `at_least` has passed.
 fn cause(shop: &Shop<'_>, fault: Fault, victim: usize, at_least: Duration) {
     let (machines, others) = (&shop.machines, [(victim + 1) % 3, (victim + 2) % 3]);
@@ -48,7 +53,7 @@ fn cause(shop: &Shop<'_>, fault: Fault, victim: usize, at_least: Duration) {
             machine.disk.as_ref().unwrap().recover();
         }
         Fault::Reboot => {
-            shop.sh_on(others[0], &format!("floe node drain -enable -yes -deadline 2m {name}")).ok();
+            operate(shop, others[0], &format!("floe node drain -enable -yes -deadline 2m {name}"));
             assert!(machine.agent.terminate().success());
             machines.power_off(victim, &[]);
             last();
@@ -69,10 +74,10 @@ fn cause(shop: &Shop<'_>, fault: Fault, victim: usize, at_least: Duration) {
             others.iter().for_each(|other| machines.all[*other].agent.wait_ready());
         }
         Fault::SnapshotRestore => {
-            shop.sh("floe operator snapshot restore first.snap").ok();
+            operate(shop, 0, "floe operator snapshot restore first.snap");
             last();
         }
-        Fault::Switchover => drop(shop.sh("floe failover switchover db").ok()),
+        Fault::Switchover => operate(shop, 0, "floe failover switchover db"),
     }
 }
 
@@ -116,6 +121,8 @@ fn planned_work_and_the_loss_of_floe_lose_no_row() {
         shop.open();
         shop.sh("floe operator snapshot save first.snap").ok();
         for (fault, offset, at_least) in [
+            (Fault::Switchover, 0, Duration::ZERO),
+            // The first one leaves its key behind.
             (Fault::Switchover, 0, Duration::ZERO),
             (Fault::Reboot, 1, Duration::ZERO),
             (Fault::Reboot, 0, Duration::ZERO),
