@@ -35,6 +35,7 @@ impl ContainerPolicy {
         let flags = [
             (requirements::EXTENDED_CONFIG, true),
             (compose::COMPOSE_ATTRIBUTE, true),
+            (requirements::OWNED_VOLUMES, true),
             (floe_api::node::TMPFS_OPTIONS_ATTRIBUTE, true),
             (floe_api::node::NATIVE_ONLY_ATTRIBUTE, !has_emulator()),
             (moved_ports::NODE_ATTRIBUTE, true),

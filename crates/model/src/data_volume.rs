@@ -10,12 +10,12 @@ use crate::{
         compose::{Compose, volume_mounts, volume_option},
         config_strings, image_setting, is_valid_name,
         network_volume::is_network_volume,
-        requirements::is_volume,
+        requirements::{has_owned_volumes, is_volume},
     },
     csi::{CSI, CsiUse},
     host_volume::{AccessMode, VolumeClaim},
     ids::alloc_index,
-    validate::runs_images,
+    validate::has_named_volumes,
     volume::{HOST_VOLUME, VolumeRequest},
 };
 use std::{
@@ -128,6 +128,16 @@ impl fmt::Display for DataVolume {
     }
 }
 
+/// The cluster version from which jobs may have what [`has_owned_volumes`] finds.
+pub const OWNED_VOLUMES_SINCE: u32 = 17;
+
+impl Job {
+    /// Whether the job needs [`OWNED_VOLUMES_SINCE`].
+    pub fn has_owned_volumes(&self) -> bool {
+        self.task_groups.iter().flat_map(|group| &group.tasks).any(has_owned_volumes)
+    }
+}
+
 /// Whether a mount declares that its named volume may have several writers.
 pub fn is_shared_mount(mount: &Value) -> bool {
     volume_option(mount, "access_mode") == Some(AccessMode::MultiWriter.as_str())
@@ -167,7 +177,7 @@ fn written_named_volumes(task: &Task, alloc_name: &str) -> Vec<String> {
 
 /// The task's named volumes. `accepts` is told whether a mount is read-only.
 fn named_volumes(task: &Task, alloc_name: &str, accepts: fn(bool) -> bool) -> Vec<String> {
-    if !runs_images(&task.driver) {
+    if !has_named_volumes(&task.driver) {
         return Vec::new();
     }
     let short_form = config_strings(task, "volumes").into_iter().filter(|_| image_setting(task, "volume_driver").is_some());

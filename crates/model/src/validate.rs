@@ -9,7 +9,7 @@ pub mod driver;
 pub mod names;
 
 pub use crate::deprecated::validate::*;
-pub use driver::{BUILTIN_DRIVERS, port_number, runs_images};
+pub use driver::{BUILTIN_DRIVERS, has_named_volumes, port_number, runs_images};
 pub use names::SIGNALS;
 
 use crate::{group::Constraint, report::Report};

@@ -1,6 +1,6 @@
 //! Less common settings of a container.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,9 @@ pub struct ContainerOptions {
     /// Host paths of named volumes, which are created if missing. Each maps to the image directory that provides its initial content, if
     /// any.
     pub named_volumes: BTreeMap<PathBuf, Option<PathBuf>>,
+    /// The named volumes that belong to the task's user if they are created.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub owned_volumes: BTreeSet<PathBuf>,
     /// Journal that receives a copy of the task's output.
     pub journal: Option<JournalSpec>,
     /// Lets 32-bit x86 programs run under the seccomp filter.

@@ -347,6 +347,8 @@ impl Command {
             Command::Database(_) => FAILOVER_SINCE,
             Command::RegisterJob(r) if r.job.uses_failover_features() => FAILOVER_SINCE,
             Command::Release(change) if change.uses_failover_features() => FAILOVER_SINCE,
+            Command::RegisterJob(r) if r.job.has_owned_volumes() => floe_model::data_volume::OWNED_VOLUMES_SINCE,
+            Command::Release(change) if change.has_owned_volumes() => floe_model::data_volume::OWNED_VOLUMES_SINCE,
             Command::RegisterJob(r) if r.job.backs_up_csi_volumes() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
             Command::VolumeData(change) if change.needs_csi_backups() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
             Command::Release(change) if change.has_data_steps() => floe_model::data_step::DATA_STEPS_SINCE,

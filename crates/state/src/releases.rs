@@ -70,6 +70,10 @@ impl ReleaseChange {
         self.steps.iter().any(|step| matches!(step, ReleaseStep::Create(new) if new.specs().any(|job| job.uses_failover_features())))
     }
 
+    pub(crate) fn has_owned_volumes(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, ReleaseStep::Create(new) if new.specs().any(|job| job.has_owned_volumes())))
+    }
+
     pub(crate) fn describes_app(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, ReleaseStep::Describe(_)))
     }

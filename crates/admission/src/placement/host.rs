@@ -138,7 +138,10 @@ impl Host {
         set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER);
         let features =
             [BRIDGE_ATTRIBUTE, CHILD_JOBS_ATTRIBUTE, COMPOSE_ATTRIBUTE, SERVICE_HEALTH, TASK_BRIDGE, moved_ports::NODE_ATTRIBUTE];
-        features.into_iter().chain([requirements::EXTENDED_CONFIG, requirements::JOURNALD]).for_each(|name| set(name, "true"));
+        features
+            .into_iter()
+            .chain([requirements::EXTENDED_CONFIG, requirements::JOURNALD, requirements::OWNED_VOLUMES])
+            .for_each(|name| set(name, "true"));
         let external = self.blocks("driver").map(|(name, _)| name.as_str());
         for driver in IMAGE_DRIVERS.into_iter().chain(OTHER_DRIVERS).chain(external).chain(self.allows("raw_exec").then_some("raw_exec")) {
             set(&format!("driver.{driver}"), "1");

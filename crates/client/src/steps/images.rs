@@ -2,7 +2,7 @@
 
 mod archive;
 mod config;
-mod engine_mounts;
+pub(super) mod engine_mounts;
 mod mounts;
 pub(super) mod pushed;
 

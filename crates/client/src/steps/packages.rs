@@ -1,6 +1,9 @@
 //! The `nix` driver: like `exec`, but the task sees only the store paths that it needs.
 
-use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
+use super::{
+    images::engine_mounts,
+    step::{Cleanup, Hook, Launch, Step, TaskHook},
+};
 use crate::{
     closures::{ClosureRequest, Closures, Sources},
     components::Components,
@@ -56,7 +59,8 @@ impl Step for NixPackages {
             let nix = (*self.packages).as_ref().map_err(String::clone)?;
             let request = build_request(nix, alloc, &draft.task, &draft.env)?;
             let (closure, sources) = self.acquire(nix, request, alloc, &draft.task, events).await?;
-            draft.config.retain(|key, _| !PACKAGE_KEYS.contains(&key.as_str()));
+            draft.config.retain(|key, _| !PACKAGE_KEYS.contains(&key.as_str()) && key != "mount");
+            engine_mounts::apply(&mut draft.spec, &draft.task, &draft.env, &self.host.paths.named_volumes(alloc.namespace.as_str()))?;
             draft.spec.host_view = host_view(&closure);
             (draft.spec.store_paths, draft.spec.store_sources) = (closure.paths, sources);
             Ok(())

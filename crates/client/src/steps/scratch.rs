@@ -90,6 +90,9 @@ fn mount(spec: &mut TaskSpec, path: &Path, source: &Path, destinations: &[String
     if let Some(template) = spec.options.named_volumes.remove(path) {
         spec.options.named_volumes.insert(source.to_owned(), template);
     }
+    if spec.options.owned_volumes.remove(path) {
+        spec.options.owned_volumes.insert(source.to_owned());
+    }
     let roots = spec.binds.iter_mut().map(|bind| bind.below.as_mut().unwrap_or(&mut bind.source));
     roots.filter(|root| *root == path).for_each(|root| source.clone_into(root));
     for destination in destinations {

@@ -10,6 +10,7 @@ use floe_model::{
     backup_policy::{CUSTOM_DUMP, Database},
     bind_mount::BindMount,
     console::{self, CONSOLE_INFIX},
+    container::requirements::has_owned_volumes,
     container::{blocks, compose::volume_option, config_strings, network_volume::is_network_volume, requirements::is_volume},
     data_volume::DataVolume,
     ids::short,
@@ -154,7 +155,7 @@ fn detach_volumes(group: &mut TaskGroup, written: &mut Vec<DataVolume>) {
     group.volumes.retain(|_, request| request.volume_type == HOST_VOLUME && !is_written(request.source_of(None)));
     for task in &mut group.tasks {
         task.volume_mounts.retain(|mount| group.volumes.contains_key(&mount.volume));
-        if runs_images(&task.driver) {
+        if runs_images(&task.driver) || has_owned_volumes(task) {
             detach_mounts(task, written);
         }
     }
@@ -173,7 +174,9 @@ fn detach_mounts(task: &mut Task, written: &mut Vec<DataVolume>) {
         renamed.or_else(|| (mount.read_only || is_private(&mount.source)).then(|| text.to_owned()))
     };
     let volumes: Vec<_> = config_strings(task, "volumes").into_iter().filter_map(short).collect();
-    task.config.insert("volumes".to_owned(), volumes.into());
+    if runs_images(&task.driver) {
+        task.config.insert("volumes".to_owned(), volumes.into());
+    }
     let mut kept = Vec::new();
     for mut mount in ["mount", "mounts"].map(|key| task.config.remove(key)).iter().flatten().flat_map(blocks).cloned() {
         let source = mount.get("source").and_then(Value::as_str).unwrap_or_default().to_owned();

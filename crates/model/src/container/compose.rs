@@ -121,7 +121,7 @@ pub fn has_compose_settings(task: &Task) -> bool {
 
 /// The task's `mount` blocks of volumes.
 pub fn volume_mounts(task: &Task) -> impl Iterator<Item = &Value> {
-    let keys = ["mount", "mounts"].into_iter().filter(|_| runs_images(&task.driver));
+    let keys = ["mount", "mounts"].into_iter().filter(|_| crate::validate::has_named_volumes(&task.driver));
     keys.filter_map(|key| task.config.get(key)).flat_map(blocks).filter(|mount| is_volume(mount))
 }
 

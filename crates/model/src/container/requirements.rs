@@ -5,7 +5,7 @@ pub use crate::deprecated::container_requirements::*;
 use super::{
     SecurityOption, blocks,
     capabilities::Request,
-    compose::{COMPOSE_ATTRIBUTE, has_compose_settings},
+    compose::{COMPOSE_ATTRIBUTE, has_compose_settings, volume_mounts},
     config_strings, image_setting,
     logging::Logging,
     network_volume::{is_writable, network_mounts},
@@ -30,6 +30,19 @@ pub const NVIDIA_RUNTIME: &str = "driver.docker.nvidia.enabled";
 pub const NETWORK_VOLUMES: &str = "driver.docker.network_volumes.enabled";
 /// Node attribute: whether journald runs on the node.
 pub const JOURNALD: &str = "driver.docker.journald";
+/// Node attribute set by clients that support what [`has_owned_volumes`] finds.
+pub const OWNED_VOLUMES: &str = "floe.owned_volumes";
+
+/// Whether a mount gives its new named volume to the task's user.
+pub fn is_chowned(mount: &Value) -> bool {
+    mount.get("volume_options").into_iter().flat_map(blocks).any(|options| options.get("chown") == Some(&Value::Bool(true)))
+}
+
+/// Whether the task has a named volume with `chown`, or one without an image. Earlier clients would ignore the first, and earlier servers
+/// would not claim the second.
+pub fn has_owned_volumes(task: &Task) -> bool {
+    volume_mounts(task).any(|mount| is_chowned(mount) || !runs_images(&task.driver))
+}
 
 /// The node attribute with a driver's capability allow-list, and the configuration key that sets it. The default list has no attribute.
 pub fn allow_caps(driver: &str) -> (&'static str, &'static str) {
@@ -54,6 +67,7 @@ pub fn required_attributes(task: &Task) -> Vec<(&'static str, &'static str)> {
     let weakens_sandbox = [SecurityOption::NoSeccomp, SecurityOption::Unmasked].iter().any(|option| option.is_set(task));
     let all = [
         (has_compose_settings(task), COMPOSE_ATTRIBUTE, "support for Compose services (needs a newer floe)"),
+        (has_owned_volumes(task), OWNED_VOLUMES, "support for chown, and for named volumes without an image (needs a newer floe)"),
         (is_confined && weakens_sandbox, UNCONFINED, "permission for an unconfined security_opt (client.images.allow_unconfined)"),
         (is_confined && image_setting(task, "cgroupns") == Some("host"), HOST_NAMESPACES, "host namespace access (client.host_namespaces)"),
         (uses_unreserved_gpus(task), NVIDIA_RUNTIME, "runtime \"nvidia\" for tasks without a device block (client.images.allow_runtimes)"),

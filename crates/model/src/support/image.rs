@@ -10,7 +10,7 @@ use crate::{
         is_valid_name,
         logging::Logging,
         network_volume::{NetworkVolume, is_network_volume},
-        requirements::propagation,
+        requirements::{is_volume, propagation},
     },
     container_network::cni_network_of,
     network::NetworkMode,
@@ -109,12 +109,28 @@ fn network_mode(r: &mut Report, group: &TaskGroup, mode: &str) {
     r.refuse_if(!is_supported, "network_mode", "use \"host\", the mode of the group's network, or the name of a CNI network");
 }
 
+/// Checks the `mount` blocks of a task without an image, which can only have whole named volumes.
+pub(super) fn named_volumes(r: &mut Report, mounts: &Value) {
+    for block in blocks(mounts) {
+        r.within("mount", |r| {
+            let is_named = is_volume(block) && block.get("source").and_then(Value::as_str).is_some_and(is_valid_name);
+            r.refuse_if(!is_named, "source", "name a volume, with type = \"volume\"; for a path, use the group's volume and volume_mount");
+            for options in block.get("volume_options").into_iter().flat_map(blocks) {
+                r.within("volume_options", |r| refuse_unknown_keys(r, options, &["access_mode", "chown"]));
+            }
+            mount(r, block);
+        });
+    }
+}
+
 fn volume(r: &mut Report, block: &Value) {
     let source = block.get("source").and_then(Value::as_str).unwrap_or_default();
     let is_valid = source.is_empty() || source.contains("${") || is_valid_name(source);
     r.refuse_if(!is_valid, "source", "a volume name has letters, digits, '_', '.' and '-'; for a path, set type to \"bind\"");
     for options in block.get("volume_options").into_iter().flat_map(blocks) {
-        r.within("volume_options", |r| refuse_unknown_keys(r, options, &["no_copy", "driver_config", "subpath", "files", "access_mode"]));
+        r.within("volume_options", |r| {
+            refuse_unknown_keys(r, options, &["no_copy", "driver_config", "subpath", "files", "access_mode", "chown"])
+        });
         let is_unset_or = |key: &str, is_valid: &dyn Fn(&str) -> bool| {
             options.get(key).is_none_or(|value| value.is_null() || value.as_str().is_some_and(is_valid))
         };
@@ -128,6 +144,11 @@ fn volume(r: &mut Report, block: &Value) {
             !is_unset_or("access_mode", &|_| is_named && !source.contains("${") && crate::data_volume::is_shared_mount(block)),
             "access_mode",
             "only \"single-node-multi-writer\" can be set, for a named volume of the node with a fixed name",
+        );
+        r.refuse_if(
+            options.get("chown").is_some_and(|value| !value.is_null() && !(value.is_boolean() && is_named)),
+            "chown",
+            "write true or false, for a named volume of the node",
         );
         let is_usable = |image: &str| UploadRef::image(image).is_some() && volume_option(block, "subpath").is_some();
         r.refuse_if(!is_unset_or("files", &is_usable), "files", "name an image from floe image push files:PATH, and set subpath");

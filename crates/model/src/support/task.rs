@@ -117,6 +117,7 @@ fn driver_config(r: &mut Report, group: &TaskGroup, task: &Task) {
             ("exec" | "nix" | "java", "pid_mode" | "ipc_mode" | "ulimit" | "cpu_hard_limit" | "cpu_cfs_period" | "oom_score_adj") => {}
             ("raw_exec", "oom_score_adj" | "denied_envvars") => {}
             ("exec" | "nix" | "java", "cap_add" | "cap_drop") => {}
+            ("nix", "mount") => image::named_volumes(r, value),
             ("nix", "bind" | "bind_read_only") => r.refuse_if(true, key, "use the group's volume and the task's volume_mount"),
             ("nix", "nixpkgs") => r.refuse_if(true, key, "name the flake at each package, as in \"nixpkgs#hello\""),
             ("exec" | "raw_exec", _) => r.refuse_if(true, &quoted_key(key), "remove it"),

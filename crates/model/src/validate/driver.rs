@@ -37,6 +37,11 @@ pub fn runs_images(driver: &str) -> bool {
     IMAGE_DRIVERS.contains(&driver)
 }
 
+/// Whether a driver's tasks can mount named volumes.
+pub fn has_named_volumes(driver: &str) -> bool {
+    runs_images(driver) || driver == "nix"
+}
+
 /// Warns if the driver name looks like a typo of a built-in driver. This is not an error, since an external driver may have any name.
 pub fn name(report: &mut Report, driver: &str) {
     // Names of up to three letters are within edit distance of any three-letter driver name, so skip them.

@@ -12,18 +12,19 @@ use crate::spec::TaskSpec;
 
 /// Creates the task's named volumes that do not exist yet. Must run before anything else is mounted in `image`, so that only the image's
 /// own files are copied.
-pub(super) fn create_missing(spec: &TaskSpec, image: &Root) -> Result<(), SystemError> {
+pub(super) fn create_missing(spec: &TaskSpec, image: &Root, user: (u32, u32)) -> Result<(), SystemError> {
     for (path, from) in spec.options.named_volumes.iter().filter(|(path, _)| spec.options.fills_empty_volumes || !path.exists()) {
         let source = from.as_ref().and_then(|dir| image.find(dir).ok());
         let content = source.as_ref().map(|fd| fd_path(fd).join(".")).filter(|dir| dir.is_dir());
-        create(path, content, IdMap(spec.host_root_id()), spec.options.fills_empty_volumes)
+        let owner = spec.options.owned_volumes.contains(path).then_some(user);
+        create(path, content, owner, IdMap(spec.host_root_id()), spec.options.fills_empty_volumes)
             .context(|| format!("create the named volume {}", path.display()))?;
     }
     Ok(())
 }
 
 /// Creates the volume atomically, even if two tasks start at once.
-fn create(path: &Path, content: Option<PathBuf>, ids: IdMap, fills_empty: bool) -> io::Result<()> {
+fn create(path: &Path, content: Option<PathBuf>, owner: Option<(u32, u32)>, ids: IdMap, fills_empty: bool) -> io::Result<()> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     floe_os::create_private_dir(parent)?;
     let lock = File::open(parent)?;
@@ -40,12 +41,30 @@ fn create(path: &Path, content: Option<PathBuf>, ids: IdMap, fills_empty: bool) 
         Some(from) => copy_tree(from, staging.clone(), ids)?,
         None => fs::create_dir(&staging).and_then(|()| fs::set_permissions(&staging, fs::Permissions::from_mode(0o755)))?,
     }
+    owner.map_or(Ok(()), |owner| give_away(staging.clone(), owner))?;
     if exists {
         move_content(&staging, path)?;
     } else {
         fs::rename(staging, path)?;
     }
     lock.sync_all()
+}
+
+/// Gives root's files to the task's user. Those of other users stay: an image that starts as root may have chosen them.
+fn give_away(top: PathBuf, (uid, gid): (u32, u32)) -> io::Result<()> {
+    let mut pending = vec![top];
+    while let Some(path) = pending.pop() {
+        let metadata = path.symlink_metadata()?;
+        if metadata.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                pending.push(entry?.path());
+            }
+        }
+        if metadata.uid() == 0 && uid != 0 {
+            lchown(&path, Some(uid), Some(gid))?;
+        }
+    }
+    Ok(())
 }
 
 /// Fills a volume in place, because other tasks may have mounted it.

@@ -66,7 +66,6 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     let (root, identity) = match &spec.image {
         Some(image) => {
             let root = image::mount(spec, image, &user_namespace)?;
-            super::named_volumes::create_missing(spec, &root)?;
             let mut identity = user::resolve_in_image(&root, spec.user.as_deref().unwrap_or(DEFAULT_IMAGE_USER))?;
             let added = user::groups_in_image(&root, &image.groups)?;
             if let Some(gid) = added.iter().copied().find(|gid| *gid > MAX_ID) {
@@ -80,6 +79,7 @@ pub(super) fn build(spec: &TaskSpec, cgroup: &Cgroup) -> Result<Rootfs, StartErr
     if identity.uid > MAX_ID || identity.gid > MAX_ID {
         return Err(StartError::IdOutOfRange { uid: identity.uid, gid: identity.gid });
     }
+    super::named_volumes::create_missing(spec, &root, (identity.uid, identity.gid))?;
     let mut builder = Builder { root, spec, identity, user_namespace, sources: Vec::new(), overlays: Overlays::default() };
     match &spec.image {
         Some(image) => builder.add_image_files(image)?,

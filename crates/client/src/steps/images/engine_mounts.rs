@@ -12,7 +12,7 @@ use floe_tasks::env::TaskEnv;
 use std::path::{Path, PathBuf};
 
 /// Adds these mounts to the task's spec. `volumes_dir` holds the named volumes of the job's namespace.
-pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir: &Path) -> Result<(), String> {
+pub(in crate::steps) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir: &Path) -> Result<(), String> {
     for text in config_strings(task, "volumes").into_iter().map(|text| env.interpolate(text)) {
         let mount = BindMount::parse(&text)?;
         if BindMount::is_shared(&text) {
@@ -36,6 +36,9 @@ pub(super) fn apply(spec: &mut TaskSpec, task: &Task, env: &TaskEnv, volumes_dir
             let no_copy = block.get("volume_options").into_iter().flat_map(blocks).any(|options| is_on(options, "no_copy"));
             let subpath = volume_option(block, "subpath").map(|path| env.interpolate(path));
             add_volume(spec, mount, volumes_dir, !no_copy && subpath.is_none())?;
+            spec.options
+                .owned_volumes
+                .extend(spec.binds.last().filter(|_| requirements::is_chowned(block)).map(|bind| bind.source.clone()));
             if let Some((bind, subpath)) = spec.binds.last_mut().zip(subpath) {
                 bind.below = Some(std::mem::replace(&mut bind.source, subpath.into()));
             }

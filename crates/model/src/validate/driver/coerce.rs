@@ -56,7 +56,7 @@ fn coerce(kind: Kind, value: &mut Value) {
 
 fn nested_kind(key: &str) -> Kind {
     match key {
-        "readonly" | "no_copy" | "disable" => Kind::Flag,
+        "readonly" | "no_copy" | "chown" | "disable" => Kind::Flag,
         "mode" => Kind::Integer,
         "username" | "password" | "source" => Kind::Text,
         _ => Kind::Blocks,

@@ -101,6 +101,7 @@ const NIX: &[(&str, Kind)] = &[
     ("work_dir", Kind::Text),
     ("fetch_timeout", Kind::Text),
     ("closure", Kind::Text),
+    ("mount", Kind::Blocks),
     ("nixpkgs", Kind::Text),
     ("bind", Kind::Blocks),
     ("bind_read_only", Kind::Blocks),
