@@ -4,3 +4,5 @@ mod data;
 mod faults;
 mod keys;
 mod shop;
+mod speed;
+mod stores;

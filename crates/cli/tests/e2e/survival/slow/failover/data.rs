@@ -4,12 +4,12 @@ use super::shop::{PLAIN, REPLICATED, Shop, now, on_machines};
 use crate::world::eventually;
 use std::{fs, thread, time::Duration};
 
-fn rfc3339(shop: &Shop<'_>, seconds: f64) -> String {
+pub(super) fn rfc3339(shop: &Shop<'_>, seconds: f64) -> String {
     shop.sh(&format!("date -u -d @{seconds:.0} +%FT%TZ")).ok().trim().to_owned()
 }
 
 /// Returns a whole second in which the archive has a base backup behind it.
-fn restorable_time(shop: &Shop<'_>) -> f64 {
+pub(super) fn restorable_time(shop: &Shop<'_>) -> f64 {
     shop.await_archive(0.0);
     thread::sleep(Duration::from_secs(3));
     let time = now().floor();

@@ -69,6 +69,11 @@ pub(super) fn now() -> f64 {
 
 /// Runs a test on three machines without jobs. Those in `with_disks` get disks that can hang.
 pub(super) fn on_machines(with_disks: &[usize], test: impl FnOnce(&Shop<'_>) + Send) {
+    with_store(with_disks, |world| json!({ "repository": world.dir().join("archive") }), test);
+}
+
+/// The same with the settings of another store for archives.
+pub(super) fn with_store(with_disks: &[usize], store: impl FnOnce(&World) -> Value + Send, test: impl FnOnce(&Shop<'_>) + Send) {
     build_images(&["patroni17"]);
     world(|world| {
         world.expect_errors(&[""]);
@@ -76,8 +81,10 @@ pub(super) fn on_machines(with_disks: &[usize], test: impl FnOnce(&Shop<'_>) + S
         [&acks, &archive].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
         fs::set_permissions(&acks, fs::Permissions::from_mode(0o777)).unwrap();
         let password = crate::notifications::receivers::secret_file(world, "archive.password", "for archives");
+        let mut store = store(world);
+        store["password_file"] = json!(password);
         let machines = Machines::start_with(world, with_disks, |c| {
-            c["backup"]["archive"] = json!({ "repository": archive, "password_file": password });
+            c["backup"]["archive"] = store.clone();
             c["client"]["host_volume"]["acks"] = json!({ "path": acks });
         });
         let shop = Shop { world, machines };
