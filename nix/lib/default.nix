@@ -23,6 +23,20 @@ rec {
     };
   # The job options, for a call of lib.evalModules. The result is in `config.rendered`.
   jobModule = (import ./jobs { inherit (nixpkgs) lib; }).module;
+  # The same with the option `app`, in the short form. Only an app with a package needs `pkgs`.
+  appModule =
+    {
+      pkgs ? null,
+    }:
+    {
+      imports = [
+        jobModule
+        (import ./jobs/app-options.nix {
+          inherit (nixpkgs) lib;
+          inherit pkgs;
+        })
+      ];
+    };
   # What a host whose root is reset at boot must keep, besides /etc/floe.
   stateDirectories = import ./state-directories.nix;
   # An inventory's errors, warnings, hosts and servers, or its regions, without nixpkgs.

@@ -10,7 +10,7 @@
   root ? (if builtins.isAttrs inventory then null else builtins.dirOf inventory),
   # Modules for every host.
   modules ? [ ],
-  # The cluster's jobs: a .nix job file, or its value. With several regions, each reads it with the argument `region`.
+  # The cluster's jobs: a .nix job file, its value, or a list of such files. With several regions, each reads it with the argument `region`.
   jobs ? null,
   # The system of the jobs that do not constrain their architecture. Without it, each has that of the clients that admit it.
   jobSystem ? null,
@@ -52,12 +52,12 @@ let
         found
         root
         modules
-        jobs
         jobSystem
         jobPkgs
         keepsOld
         nixpkgs'
         ;
+      jobs = if builtins.isList jobs then import ./job-list.nix jobs else jobs;
       specialArgs = args // specialArgs;
       allRegions = valid.regions;
       inventoryName = if builtins.isAttrs inventory then "<inventory>" else toString inventory;

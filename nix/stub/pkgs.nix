@@ -224,13 +224,17 @@ let
       };
   }
   // lib.genAttrs [
+    "bash"
     "busybox"
+    "cacert"
     "caddy"
     "cargo"
     "clippy"
     "coreutils"
     "deadnix"
     "gitMinimal"
+    "gnugrep"
+    "gnused"
     "hello"
     "openssh"
     "libseccomp"
@@ -239,6 +243,7 @@ let
     "nixfmt-tree"
     "nodejs"
     "patroni"
+    "pgbackrest"
     "pkg-config"
     "postgresql"
     "installShellFiles"

@@ -77,6 +77,10 @@ let
     };
   };
   template = ../../templates/default/jobs.nix;
+  apps = [
+    ./jobs/shop.nix
+    ./jobs/notes.nix
+  ];
 
   # A new flake with three hosts, and these changes to its inventory.
   acme = changes: jobs: {
@@ -181,6 +185,19 @@ builtins.mapAttrs (_: run) {
     says = "cannot use build: name an image from floe image push, or build one with dockerTools";
   };
 
+  # No key is declared: the files' own are generated.
+  list-of-apps =
+    acme {
+      hosts.web-1.ingress = true;
+      cluster.backup.repository = "s3:https://s3.example.com/b";
+    } apps
+    // {
+      silent = true;
+    };
+  list-of-apps-without-ingress = acme { } apps // {
+    says = ''shop.nix: job "web" in namespace shop: no host serves shop.example.com'';
+  };
+
   with-ingress = correct { hosts.web-1.ingress = true; } site;
   must-survive =
     acme {
@@ -267,9 +284,9 @@ builtins.mapAttrs (_: run) {
   };
   guide-app-with-a-built-image.jobs = ./jobs/shop.nix;
   guide-app-with-a-pushed-image.jobs =
-    { pkgs, lib }:
+    { pkgs }:
     import ./jobs/shop.nix {
-      inherit pkgs lib;
+      inherit pkgs;
       isPushed = true;
     };
   files.floe.jobs = {

@@ -45,5 +45,5 @@ pub use pipeline::{admit, needs_current_state, validate, validate_with};
 pub use prefill::{clear_unstated, prefill};
 pub use preserve::{preserve_counts, preserve_resources};
 pub use request::{Cluster, Operation, Rejection, Request, ServerApi, VariableAccess};
-pub use secrets::{VariableUse, unusable_secrets, used_keys, variable_use};
+pub use secrets::{VariableUse, database_passwords, unusable_secrets, used_keys, variable_use};
 pub use uploads::pushed_image;

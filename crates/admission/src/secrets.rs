@@ -8,6 +8,8 @@ use crate::{
 use floe_model::{
     AllocClientStatus, Job, Namespace, Task, TaskGroup, Value, VariableKey,
     acl::{VariableCapability, Workload},
+    backup_policy::Database,
+    data_volume::DataVolume,
     node::store_attribute,
     phrase::Phrase,
     secret::{References, UNUSABLE, VAULT_PATHS_ATTRIBUTE, references_in},
@@ -159,6 +161,30 @@ pub fn variable_use(state: &State, (job, group): (&Job, &TaskGroup), variable: &
         }
     }
     found
+}
+
+/// Those of a variable's `keys` that a database server of the job reads, each with that server's volumes.
+pub fn database_passwords(job: &Job, variable: &VariableKey, keys: &BTreeSet<String>) -> Vec<(String, Vec<DataVolume>)> {
+    let mut found = Vec::new();
+    for group in job.task_groups.iter().filter(|group| has_database_server(group)) {
+        let used = variable_use(&State::default(), (job, group), variable, keys);
+        let names = used.secret_keys.into_iter().chain(used.template_keys.into_iter().flatten()).filter(|name| keys.contains(name));
+        found.extend(names.map(|name| (name, DataVolume::of_group(group, "[0]"))));
+    }
+    found
+}
+
+/// Whether the group has a preset for a server, the image of a well-known one, or the variable by which such an image sets its password.
+fn has_database_server(group: &TaskGroup) -> bool {
+    const PASSWORDS: [&str; 3] = ["POSTGRES_PASSWORD", "MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"];
+    let preset = group.backup.as_ref().and_then(|backup| backup.database);
+    // An app may get the same variable, beside the host that it connects to.
+    let is_client = |task: &Task| task.env.keys().any(|name| name.ends_with("_HOST") || name.ends_with("_URL"));
+    let is_named_like_one = |task: &Task| PASSWORDS.iter().any(|name| task.env.contains_key(*name)) && !is_client(task);
+    preset.is_some_and(|kind| kind != Database::Sqlite)
+        || group.is_replicated_database()
+        || !crate::database_volumes(group).is_empty()
+        || group.tasks.iter().any(is_named_like_one)
 }
 
 /// The keys that a job's `secret` blocks use, by variable. Paths that only the node can compute are missed.

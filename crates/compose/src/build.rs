@@ -1,6 +1,7 @@
 //! The `build` key, as options for `docker build` and `podman build`.
 
 pub(crate) mod bases;
+pub(crate) mod ports;
 
 use crate::{
     Conversion, Entry, Error,

@@ -26,7 +26,7 @@ mod service;
 mod yaml;
 
 pub use budget::{MAX_PROJECT_BYTES, MAX_SERVICES};
-pub use build::Build;
+pub use build::{Build, ports::exposed_ports};
 pub use directories::FileCopy;
 pub use extension::app_name;
 pub use floe_model::container::compose_secrets::split_version;

@@ -1,6 +1,6 @@
 //! The attribute `app`, with which a file names its app.
 
-use crate::{ParseInput, nix, schema::APP_KEY};
+use crate::{ParseInput, nix, schema::APP_KEY, short_form::is_short_form};
 use floe_model::app::check_name;
 use serde_json::Value as Json;
 
@@ -26,16 +26,21 @@ pub(crate) fn take(of_file: Option<Json>, jobs: &mut [Json]) -> Result<Option<St
 /// The app that a Nix file names. Nothing else is evaluated, so the file may need Nix or variables, or be broken.
 pub fn app_name(input: &ParseInput<'_>) -> Option<String> {
     let name = match nix::attribute(input, "app") {
+        Ok(value) if is_short_form(&value) => value.get("name")?.as_str()?.to_owned(),
         Ok(value) => value.as_str()?.to_owned(),
         Err(_) => written_name(input.source)?.to_owned(),
     };
     check_name(&name).is_ok().then_some(name)
 }
 
-/// The name in a line `app = "NAME";` that follows an unindented brace, or is inherited there.
+/// The name in a line `app = "NAME";` that follows an unindented brace, or is inherited there. The short form has it on the next line.
 fn written_name(source: &str) -> Option<&str> {
     let (_, body) = source.rsplit_once("\n{").or_else(|| Some(("", source.strip_prefix('{')?)))?;
-    let first = body.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'))?;
+    let mut lines = body.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let first = lines.next()?;
+    if first == "app = {" && !body.contains("group.") && !body.contains("group =") {
+        return Some(lines.next()?.strip_prefix("name = \"")?.split_once("\";")?.0);
+    }
     let line = if first == "inherit app;" { source.lines().map(str::trim).find(|line| line.starts_with("app = "))? } else { first };
     Some(line.strip_prefix("app = \"")?.split_once("\";")?.0)
 }
@@ -54,6 +59,9 @@ mod tests {
             (r#"let app = "shop"; in { job.${app} = { }; }"#, None),
             ("let\n  app = \"shop\";\nin\n{\n  inherit app;\n  job", Some("shop")),
             (r#"{ app.group.g = { }; }"#, None),
+            (r#"{ app = { name = "shop"; group.g = { }; }; }"#, None),
+            (r#"{ pkgs }: { app = { name = "shop"; package = pkgs.shop; }; }"#, Some("shop")),
+            ("{\n  app = {\n    name = \"shop\";\n    web", Some("shop")),
             ("let\n  app = \"shop\";\nin\n{\n  job", None),
         ] {
             assert_eq!(app_name(&ParseInput::text(source, "jobs.nix", Format::Nix)).as_deref(), expected, "{source}");

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::Job;
+use floe_model::{Job, JobKey};
 use serde_json::{Map, Value as Json};
 
-use crate::{Diagnostic, Format, ParseErrors};
+use crate::{Diagnostic, Directives, Format, ParseErrors};
 
 /// The jobs of one file.
 #[derive(Clone, Debug, PartialEq)]
@@ -14,6 +14,10 @@ pub struct JobFile {
     pub jobs: Vec<Job>,
     /// The app that the file names. All its jobs are then in the namespace of that name.
     pub app: Option<String>,
+    /// What the file asks of the CLI, for the jobs that have any.
+    pub directives: BTreeMap<JobKey, Directives>,
+    /// For an app in the short form, the file's value in the long form, unless Nix has rendered it.
+    pub long_form: Option<Json>,
     /// The file's syntax.
     pub format: Format,
     /// The values of all declared HCL variables.

@@ -6,6 +6,7 @@
 //! | step | modules |
 //! |---|---|
 //! | text to syntax | `hcl` (the hcl-edit parser, guarded by `hcl::scan`), `json`, `nix` (floe's evaluator), `nix::form` |
+//! | an app in the short form to jobs | `short_form` |
 //! | expressions, variables, functions | `hcl::eval`, `hcl::variables`, `functions` |
 //! | syntax to tree | `hcl::body`, `data_body` |
 //! | tree to job | `schema`, `convert`; `api_form` for jobs in API JSON format |
@@ -25,6 +26,7 @@ mod convert;
 mod data;
 mod data_body;
 mod diagnostic;
+mod directives;
 mod files;
 mod functions;
 mod hcl;
@@ -37,6 +39,7 @@ mod outline;
 mod parse;
 mod schema;
 mod shared;
+mod short_form;
 mod specification;
 mod text;
 mod tree;
@@ -45,12 +48,14 @@ mod yaml;
 
 pub use app::app_name;
 pub use diagnostic::{Diagnostic, ParseErrors, Position};
+pub use directives::{Directives, Origin};
 pub use files::{Files, FilesError, MemoryFiles, NoFiles, RandomOnly};
 pub use floe_nixlang::{DirEntries, FileType};
 pub use hcl::variables::{VariableFile, Variables};
 pub use hcl::{format::format_hcl, legacy::parse_hcl1};
 pub use job_file::{JobFile, JobFileError, NeedsNix};
 pub use limits::Limits;
+pub use nix::print::to_nix;
 pub use outline::{BlockOutline, job_outline};
 pub use parse::{parse, parse_jobs, parse_rendered};
 pub use shared::{FileRole, file_role, may_define_job, names_job, referenced_files};

@@ -1,6 +1,7 @@
 //! Evaluates Nix job files with floe's own evaluator. Locations in the result are attribute paths such as `job.web.group`.
 
 pub(crate) mod form;
+pub(crate) mod print;
 
 use std::collections::BTreeMap;
 
@@ -162,13 +163,15 @@ pub(crate) fn top_level_names(input: &ParseInput<'_>) -> Result<Vec<String>, Eva
     floe_nixlang::top_level_names(&JobDir::new(input).request(&Map::new()))
 }
 
-/// A top-level string of the file's value, or null. Required arguments fail only if that uses them.
+/// A top-level string of the file's value, or null. Of a set, only `name` is evaluated, and its other attributes are null. Required arguments
+/// fail only if that uses them.
 pub(crate) fn attribute(input: &ParseInput<'_>, name: &str) -> Result<Json, EvalError> {
     let source = format!(
         "let file = ({}\n); declared = builtins.functionArgs file; \
          required = builtins.removeAttrs declared (builtins.filter (name: declared.${{name}}) (builtins.attrNames declared)); \
          value = (if builtins.isFunction file then file (builtins.mapAttrs (name: _: throw name) required) else file).{name} or null; \
-         in {{ found = if builtins.isString value then value else null; }}",
+         in {{ found = if builtins.isAttrs value then builtins.mapAttrs (key: inner: if key == \"name\" then inner else null) value \
+         else if builtins.isString value then value else null; }}",
         input.source.trim_start_matches('\u{feff}')
     );
     let dir = JobDir::new(input);

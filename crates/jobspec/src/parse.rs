@@ -6,11 +6,11 @@ use std::{
     rc::Rc,
 };
 
-use floe_model::{Job, wire};
+use floe_model::{Job, JobKey, wire};
 use serde_json::Value as Json;
 
 use crate::{
-    Format, JobFile, JobFileError, ParseErrors, ParseInput, Parsed, api_form,
+    Directives, Format, JobFile, JobFileError, Origin, ParseErrors, ParseInput, Parsed, api_form,
     budget::Budget,
     convert::{Converter, Syntax},
     data::{Data, Entry, Node, StringMode},
@@ -27,6 +27,7 @@ use crate::{
     nix,
     nix_source_map::SourceMap,
     schema::{APP_KEY, JOB_FILE},
+    short_form,
     tree::Body,
     value::Value,
 };
@@ -39,7 +40,11 @@ const LITERAL: &str = "literal";
 /// # Errors
 /// All errors that can be found in one pass, each with its position.
 pub fn parse(input: &ParseInput<'_>) -> Result<Parsed, ParseErrors> {
-    let JobFile { jobs, format, variables, warnings, .. } = parse_file(input, JobCount::One)?;
+    let JobFile { jobs, format, variables, mut warnings, directives, .. } = parse_file(input, JobCount::One)?;
+    if directives.values().any(|own| !own.generated.is_empty() || own.upgrade_from.is_some()) {
+        let message = "generate and upgrade_from take effect only if floe's CLI submits the file".to_owned();
+        warnings.push(Diagnostic { file: input.name.to_owned(), position: None, message });
+    }
     let job = jobs.into_iter().next().ok_or_else(|| nix::file_error(input, "the file has no job".to_owned()))?;
     Ok(Parsed { job, format, variables, warnings })
 }
@@ -59,12 +64,14 @@ pub fn parse_jobs(input: &ParseInput<'_>) -> Result<JobFile, JobFileError> {
 /// As [`parse`].
 pub fn parse_rendered(json: &str, name: &str, nix_source: &str) -> Result<JobFile, ParseErrors> {
     let input = &ParseInput::text(nix_source, name, Format::Nix);
-    let json = serde_json::from_str(json).map_err(|error| nix::file_error(input, format!("Nix returned invalid JSON: {error}")))?;
+    let invalid = |error| nix::file_error(input, format!("Nix returned invalid JSON: {error}"));
+    let mut json: Json = serde_json::from_str(json).map_err(invalid)?;
+    let origins = json.as_object_mut().and_then(|file| file.remove("origins")).map(serde_json::from_value).transpose().map_err(invalid)?;
     let budget = Budget::new(input.limits.clone());
     let mut parser = Parser::new(input, &budget, JobCount::Several);
     let mut sources = Sources::default();
     sources.add(name, nix_source);
-    let outcome = parser.nix_value(&json);
+    let outcome = parser.nix_value(&json).with_origins(origins.unwrap_or_default());
     parser.finish(outcome, &mut sources)
 }
 
@@ -111,6 +118,8 @@ struct Parser<'i, 'a> {
 struct Outcome {
     jobs: Vec<Job>,
     app: Option<String>,
+    directives: BTreeMap<JobKey, Directives>,
+    long_form: Option<Json>,
     variables: BTreeMap<String, Json>,
 }
 
@@ -164,7 +173,14 @@ impl<'i, 'a> Parser<'i, 'a> {
         for message in messages {
             self.warnings.add(&Location::File(0), message);
         }
-        Ok(self.nix_value(&json))
+        Ok(match short_form::expand(&json, &mut self.errors) {
+            None => self.nix_value(&json),
+            Some(_) if !self.errors.is_empty() => Outcome::none(),
+            Some(expansion) => {
+                let outcome = self.nix_value(&expansion.file).with_origins(expansion.origins);
+                Outcome { long_form: Some(expansion.file), ..outcome }
+            }
+        })
     }
 
     fn nix_value(&mut self, json: &Json) -> Outcome {
@@ -238,8 +254,10 @@ impl<'i, 'a> Parser<'i, 'a> {
         if let Some(warning) = jobs.iter().find_map(|job| crate::text::crlf_warning(job, self.input.source, self.input.format)) {
             self.warnings.add(&Location::File(0), warning);
         }
+        let directives: Vec<_> = jobs.iter_mut().map(Directives::take).collect();
         let jobs = if self.errors.is_empty() { self.decode_all(jobs, body) } else { Vec::new() };
-        Outcome { jobs, app, variables }
+        let directives = jobs.iter().map(Job::key).zip(directives).filter(|(_, own)| *own != Directives::default()).collect();
+        Outcome { jobs, app, directives, long_form: None, variables }
     }
 
     fn check_job_count(&mut self, body: &Body) {
@@ -291,12 +309,22 @@ impl<'i, 'a> Parser<'i, 'a> {
         }
         let mut warnings: Vec<Diagnostic> = self.warnings.report(sources).errors;
         warnings.truncate(MAX_WARNINGS);
-        Ok(JobFile { jobs: outcome.jobs, app: outcome.app, format: self.input.format, variables: outcome.variables, warnings })
+        let Outcome { jobs, app, directives, long_form, variables } = outcome;
+        Ok(JobFile { jobs, app, directives, long_form, format: self.input.format, variables, warnings })
     }
 }
 
 impl Outcome {
     fn none() -> Self {
-        Self { jobs: Vec::new(), app: None, variables: BTreeMap::new() }
+        Self { jobs: Vec::new(), app: None, directives: BTreeMap::new(), long_form: None, variables: BTreeMap::new() }
+    }
+
+    fn with_origins(mut self, mut origins: BTreeMap<String, Origin>) -> Self {
+        for job in &self.jobs {
+            if let Some(origin) = origins.remove(job.id.as_str()) {
+                self.directives.entry(job.key()).or_default().origin = Some(origin);
+            }
+        }
+        self
     }
 }

@@ -32,7 +32,8 @@ pub fn file_role(input: &ParseInput<'_>) -> FileRole {
         },
         Format::Nix => match nix::top_level_names(input) {
             Ok(names) if names.iter().any(marks_job) => FileRole::Jobs,
-            Ok(_) if parse_jobs(input).is_ok() => FileRole::Ambiguous,
+            // Values under the name `app` were shared before there was a short form, and may happen to be a valid one.
+            Ok(_) if parse_jobs(input).is_ok_and(|file| file.long_form.is_none()) => FileRole::Ambiguous,
             Err(error) if error.kind == ErrorKind::Syntax => FileRole::Jobs,
             // A function that needs its caller's arguments cannot be evaluated alone.
             _ => FileRole::Shared,
@@ -42,7 +43,13 @@ pub fn file_role(input: &ParseInput<'_>) -> FileRole {
 
 /// Whether the text of a shared file looks as if it defines the job `id`. A job file with a mistake can pass for a shared file.
 pub fn may_define_job(source: &str, id: &str) -> bool {
-    names_job(source, id) || SourceMap::scan(source).paths().any(|path| format!(".{path}").ends_with(&format!(".{id}.task")))
+    let expands_to_it = || {
+        let parsed = parse_jobs(&ParseInput::text(source, "shared.nix", Format::Nix));
+        parsed.is_ok_and(|file| file.long_form.is_some() && file.jobs.iter().any(|job| job.id == id))
+    };
+    names_job(source, id)
+        || expands_to_it()
+        || SourceMap::scan(source).paths().any(|path| format!(".{path}").ends_with(&format!(".{id}.task")))
 }
 
 /// Whether the text of a Nix file has `id` where only a job's name can stand.

@@ -3,6 +3,7 @@
 let
   inherit (builtins) attrNames isAttrs isFunction;
   module = import ./options.nix { inherit lib; };
+  short = import ./app.nix;
 
   isFile = value: builtins.isPath value || builtins.isString value;
 
@@ -59,7 +60,9 @@ let
     else if isImported then
       isAttrs body && body != { } && builtins.all isJob (builtins.attrValues body)
     else
-      isAttrs body && builtins.all isEntry (builtins.filter (name: body ? ${name}) reserved);
+      isAttrs body
+      && !(body ? app && short.isShortForm body.app)
+      && builtins.all isEntry (builtins.filter (name: body ? ${name}) reserved);
   isApiFormat =
     body:
     body ? Job && !isJob body.Job
@@ -137,10 +140,19 @@ let
       namesApp =
         (if isPlain then body ? app && !isJobsByName false body else top ? app)
         && !((evaluate { _module.check = false; }).options ? app);
+      isShortForm = namesApp && short.isShortForm top.app;
       evaluated = evaluate (
-        lib.optionalAttrs namesApp { options.app = lib.mkOption { type = lib.types.str; }; }
+        if isShortForm then
+          import ./app-options.nix {
+            inherit lib;
+            pkgs = args.pkgs or null;
+          }
+        else
+          lib.optionalAttrs namesApp { options.app = lib.mkOption { type = lib.types.str; }; }
       );
-      named = lib.optionalAttrs namesApp { inherit (evaluated.config) app; };
+      named = lib.optionalAttrs namesApp {
+        app = if isShortForm then evaluated.config._floe.app.name else evaluated.config.app;
+      };
     in
     {
       # The file's jobs by name, as plain data in the job language.
@@ -149,6 +161,13 @@ let
       merged = builtins.foldl' (found: more: found // lib.filterAttrs (_: job: job != null) more) { } (
         builtins.filter isAttrs (
           if builtins.isList evaluated.config.job then evaluated.config.job else [ evaluated.config.job ]
+        )
+      );
+      # For an app in the short form, the keys that each generated job comes from.
+      origins = lib.optionalAttrs isShortForm (
+        short.markChanged evaluated.config._floe.app.origins (
+          # The file's own jobs, without any that are generated.
+          attrNames (evaluate { _module.check = false; }).config.rendered
         )
       );
       # The file's unchecked value if it has the form `{ NAME = JOB; }`, and otherwise null.

@@ -330,11 +330,48 @@ let
     else
       throw "Two jobs are called ${builtins.head twice}: rename one.";
 
+  # Stronger than `defaults`, and weaker than the file's own values.
+  asGenerated =
+    value: if isSet value then mapAttrs (_: asGenerated) value else lib.mkOverride 900 value;
+  # Adds the jobs of an app in the short form to the definitions of `job`.
+  withApp =
+    app: option:
+    let
+      inherit (import ./app.nix) without;
+      generatedBeside = definitions: {
+        file = "app";
+        value = asGenerated (
+          builtins.foldl' without app.jobs (filter isSet (map (d: d.value) definitions))
+        );
+      };
+    in
+    option
+    // {
+      type = lib.mkOptionType {
+        inherit (option.type)
+          name
+          description
+          check
+          getSubOptions
+          ;
+        merge =
+          path: definitions:
+          option.type.merge path (definitions ++ lib.optional (app != null) (generatedBeside definitions));
+      };
+    };
+
   module =
     { config, ... }:
     {
       _file = "floe's job options";
-      options = optionsOf config.defaults { inherit job; } // {
+      options = {
+        job = withApp config._floe.app (optionsOf config.defaults { inherit job; }).job;
+        _floe.app = lib.mkOption {
+          type = types.raw;
+          default = null;
+          internal = true;
+          description = "The expansion of an app in the short form.";
+        };
         defaults = lib.genAttrs [ "job" "group" "task" "service" "check" ] (
           id:
           lib.mkOption {

@@ -1,7 +1,6 @@
-# The app of examples/django as declared jobs: its tasks get an image in place of `build`.
+# The app of examples/django as declared jobs: it gets an image in place of `build`.
 {
   pkgs,
-  lib,
   isPushed ? false,
 }:
 let
@@ -29,14 +28,10 @@ let
     };
   };
   image = if isPushed then "images.floe/shop:v1" else "docker-archive:${built}";
-
-  withImage =
-    value:
-    if value ? build then
-      removeAttrs value [ "build" ] // { inherit image; }
-    else if lib.isAttrs value then
-      lib.mapAttrs (_: withImage) value
-    else
-      value;
+  inherit (import (source + "/jobs.nix")) app;
 in
-withImage (import (source + "/jobs.nix"))
+{
+  app = removeAttrs app [ "build" ] // {
+    inherit image;
+  };
+}

@@ -28,7 +28,6 @@ wait
 
 def django() -> None:
     project = Floe("shop", DJANGO)
-    project.sh("printf 'SECRET_KEY=secret-key\\nDB_PASSWORD=db-password\\n' | floe var set nomad/apps/shop -")
     project.up()
     expect(project.curl(), "Products: 0", "the first release")
 

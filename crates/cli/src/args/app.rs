@@ -6,6 +6,8 @@ use floe_model::Nanos;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AppCommand {
+    /// Write a jobs.nix for the directory's Dockerfile
+    Init(InitArgs),
     /// Show an app with its jobs, data and problems
     Status {
         #[command(flatten)]
@@ -30,6 +32,16 @@ pub(crate) enum AppCommand {
         #[arg(long, value_name = "TEXT", default_value = "pr-", requires = "previews")]
         prefix: String,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InitArgs {
+    /// Name of the app [default: that of the directory]
+    #[arg(value_parser = |name: &str| floe_model::app::check_name(name).map(|()| name.to_owned()))]
+    pub(crate) name: Option<String>,
+    /// Port on which the app listens [default: the one that the Dockerfile exposes]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) port: Option<u16>,
 }
 
 #[derive(Debug, Args)]

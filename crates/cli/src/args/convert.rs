@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConvertArgs {
-    /// Compose files, of which later ones override earlier ones; defaults to compose.yaml and compose.override.yaml
+    /// Compose files, of which later ones override earlier ones, or an app in the short form; defaults to compose.yaml and compose.override.yaml, or else jobs.nix
     pub(crate) files: Vec<PathBuf>,
     /// Name of the project and its job; defaults to Compose's project name
     #[arg(long)]

@@ -4,7 +4,7 @@ use super::VariableArgs;
 use clap::Args;
 use std::path::PathBuf;
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct DeployArgs {
     /// Job files (.nix, .hcl, .nomad or .json), or Compose files (.yaml) [default: jobs.nix or job.nix beside flake.nix, else compose.yaml]
     #[arg(value_name = "FILE")]

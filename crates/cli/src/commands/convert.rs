@@ -1,4 +1,4 @@
-//! `floe job convert`: reads a Compose project, and writes its job files beside it.
+//! `floe job convert`: reads a Compose project, and writes its job files beside it. `short_form` converts an app.
 
 mod steps;
 
@@ -34,6 +34,9 @@ job "floe-convert-probe" {
 "#;
 
 pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Result<ExitCode> {
+    if let Some(file) = nix_file(args) {
+        return super::short_form::convert(&file, args);
+    }
     let (project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
     let mut is_upgraded = false;
     if let Some(app) = &project.app {
@@ -69,6 +72,15 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
     print_notes("Notes", &conversion.notes);
     steps::print(&conversion, &project, (&project.files, &args.compose.env_file), is_upgraded, conversion.needs_node && node.is_none());
     Ok(ExitCode::SUCCESS)
+}
+
+/// The Nix file that the command names, or that the directory has in place of a Compose project.
+fn nix_file(args: &ConvertArgs) -> Option<PathBuf> {
+    match args.files.first() {
+        Some(file) => crate::files::has_extension(file, &["nix"]).then(|| file.clone()),
+        None if super::compose::is_project("".as_ref()) => None,
+        None => super::build::default_file().ok().filter(|file| !matches!(super::source::long_form(file), Ok(None))),
+    }
 }
 
 /// Among the nodes on which a job of the default pool can be placed, that of the project's job, or else the first.

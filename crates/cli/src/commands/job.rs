@@ -30,6 +30,7 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
             if let Some(first) = sources.first() {
                 super::scope::before_run(global, &job_client(&client, &first.job), &sources, &args.file.file).await?;
             }
+            super::generated::Secrets::of(&client, &sources).create().await?.into_iter().for_each(output::line);
             submit_all(&client, sources, args).await
         });
     }
@@ -51,11 +52,12 @@ pub(super) fn validate(global: &Global, args: &JobFileArgs) -> anyhow::Result<Ex
     for source in &mut sources {
         super::build::Dockerfiles::default().take(&mut source.job, source.app.as_deref(), &args.file)?;
     }
+    super::short_form::validate(&sources)?;
     block_on(validate_all(client(global)?, sources))
 }
 
 async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow::Result<View> {
-    let (mut errors, mut is_local) = (Vec::new(), false);
+    let (mut errors, mut is_local, secrets) = (Vec::new(), false, super::generated::Secrets::of(&client, &sources));
     for source in &sources {
         let target = job_client(&client, &source.job);
         let mut job = source.resolved_job(&target, Transfer::Skip).await?;
@@ -72,7 +74,8 @@ async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow
             Err(error) => return Err(error.into()),
         };
         let prefix = message_prefix(&job, sources.len());
-        warnings.lines().for_each(|warning| output::warning(&format!("{prefix}{warning}")));
+        let warnings = warnings.lines().filter(|warning| !secrets.explains(warning));
+        warnings.for_each(|warning| output::warning(&super::short_form::rename(&format!("{prefix}{warning}"), &sources)));
         errors.extend((!error.is_empty()).then(|| format!("{prefix}{error}")));
     }
     if !errors.is_empty() {

@@ -36,6 +36,7 @@ fn named_app() -> Option<String> {
 /// Whether the command acts on one namespace, and takes it from no file of its own. Overviews show all namespaces.
 fn follows_directory(global: &Global, command: &Command) -> bool {
     match command {
+        Command::App(AppCommand::Init(_)) => false,
         Command::Job { command } => !matches!(
             command,
             JobCommand::Run(_) | JobCommand::Plan(_) | JobCommand::Validate(_) | JobCommand::Reconcile(_) | JobCommand::Convert(_)

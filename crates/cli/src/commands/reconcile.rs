@@ -9,7 +9,9 @@ mod outcome;
 pub(super) use outcome::{JobDifference, Outcome, OutcomeCounts};
 
 use super::{
-    block_on, client, plan,
+    block_on, client,
+    generated::Secrets,
+    plan,
     source::{self, Role, SharedFiles},
 };
 use crate::{
@@ -376,6 +378,13 @@ impl Reconciler<'_> {
         }
     }
 
+    async fn generate(&self, secrets: &Secrets) -> anyhow::Result<()> {
+        if !self.args.dry_run {
+            secrets.create().await?.into_iter().filter(|_| !self.scope.is_quiet).for_each(output::line);
+        }
+        Ok(())
+    }
+
     /// Registers a job if it differs from the cluster's version.
     async fn submit(&self, id: &JobId, index: u64) -> Result<Outcome, StepError> {
         let Some((_, source)) = self.declared.jobs.get(id) else { return Err(StepError::Failed("its file was removed".to_owned())) };
@@ -385,9 +394,11 @@ impl Reconciler<'_> {
         if planned.job_modify_index != index {
             return Err(StepError::Conflict(format!("it keeps being modified concurrently (index {})", planned.job_modify_index)));
         }
+        let secrets = Secrets::of(&self.client, [source]);
         if !self.scope.is_quiet {
-            planned.warnings.lines().for_each(|w| output::warning(&format!("{id}: {w}")));
+            planned.warnings.lines().filter(|w| !secrets.explains(w)).for_each(|w| output::warning(&format!("{id}: {w}")));
         }
+        self.generate(&secrets).await.map_err(|error| StepError::Failed(format!("{error:#}")))?;
         if index != 0 && !plan::differs(&planned) {
             return Ok(Outcome::Unchanged);
         }

@@ -1,6 +1,6 @@
 //! Sets up the namespace of a named app or a stage, once the servers have no objection to its jobs.
 
-use super::{origin, source::Source};
+use super::{generated::Secrets, job::job_client, origin, source::Source};
 use crate::{
     args::{Global, app::ConsentArgs},
     compat, output,
@@ -13,8 +13,9 @@ use floe_api::{
     route::endpoint,
 };
 use floe_model::{
+    Job,
     behaviour::Behaviour,
-    stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
+    stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY, written_volumes},
     tenancy::NamespaceSpec,
 };
 use std::path::Path;
@@ -33,6 +34,20 @@ pub(super) fn deploy_query(global: &Global, file: &Path, args: &ConsentArgs) -> 
     [consent(args), origin::source(file), vec![("named", global.named_app.is_some().to_string())]].concat()
 }
 
+/// The volume that a job's `upgrade_from` names, while the registered job still writes it.
+pub(super) async fn due_upgrade(client: &ApiClient, sources: impl IntoIterator<Item = &Source>) -> Result<Option<String>, ApiError> {
+    for source in sources {
+        let Some(name) = &source.directives.upgrade_from else { continue };
+        let writes = |job: &Job| written_volumes([job]).iter().any(|volume| volume.name == *name);
+        match job_client(client, &source.job).job(source.job.id.as_str()).await {
+            Ok(stored) if writes(&stored) && !writes(&source.job) => return Ok(Some(name.clone())),
+            Err(error) if !error.is_not_found() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
 pub(super) fn needs_consent(error: &ApiError) -> bool {
     matches!(error, ApiError::Refused { status: NEEDS_CONSENT, .. })
 }
@@ -49,13 +64,24 @@ async fn review(global: &Global, client: &ApiClient, request: &ReleaseRequest, q
 }
 
 /// Warns once of each variable that the jobs would wait for, before their images are built. Returns the paths.
-pub(super) async fn name_missing_variables(global: &Global, client: &ApiClient, request: &ReleaseRequest, query: &Query) -> Vec<String> {
+pub(super) async fn name_missing_variables(
+    global: &Global,
+    client: &ApiClient,
+    request: &ReleaseRequest,
+    query: &Query,
+    secrets: &Secrets,
+) -> Vec<String> {
     let mut tasks = request.jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
     if tasks.all(|task| task.secrets.is_empty()) {
         return Vec::new();
     }
     // The deploy's own review reports a refusal, once the jobs are complete.
-    let missing = review(global, client, request, query).await.unwrap_or_default().missing_variables;
+    let mut missing = review(global, client, request, query).await.unwrap_or_default().missing_variables;
+    missing.retain(|path, keys| {
+        let used = keys.len();
+        keys.retain(|key| !secrets.covers(path, key));
+        used == 0 || !keys.is_empty()
+    });
     let place = match &global.stage {
         Some(stage) => format!(" -stage {stage}"),
         None => client.namespace().map(|name| format!(" -namespace {name}")).unwrap_or_default(),

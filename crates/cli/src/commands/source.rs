@@ -13,7 +13,9 @@ use crate::{
 };
 use anyhow::{Context, anyhow, bail, ensure};
 use floe_api::ApiClient;
-use floe_jobspec::{Files, Format, JobFile, JobFileError, Limits, NoFiles, ParseInput, VariableFile, Variables, limits::MAX_SOURCE_BYTES};
+use floe_jobspec::{
+    Directives, Files, Format, JobFile, JobFileError, Limits, NoFiles, ParseInput, VariableFile, Variables, limits::MAX_SOURCE_BYTES,
+};
 use floe_model::{Job, job::JobSubmission};
 use std::{collections::BTreeSet, path::Path};
 
@@ -21,12 +23,13 @@ use std::{collections::BTreeSet, path::Path};
 const ENV_PREFIXES: [&str; 2] = ["NOMAD_VAR_", "FLOE_VAR_"];
 
 /// A parsed job and its source text.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Source {
     pub(super) job: Job,
     /// The app that the file names.
     pub(super) app: Option<String>,
     pub(super) submission: Option<JobSubmission>,
+    pub(super) directives: Directives,
     /// Whether Nix built the job, so that it may refer to store paths that the cluster lacks.
     pub(super) is_built: bool,
     /// The warnings that were printed with the job's plan.
@@ -59,6 +62,17 @@ pub(super) fn own_region(job: &Job) -> Option<&str> {
 pub(super) fn plain_jobs(path: &Path) -> anyhow::Result<Option<Vec<Job>>> {
     let parsed = SourceFile::read(path, false, &Default::default())?.with_input(floe_jobspec::parse_jobs)?;
     Ok(parsed.ok().map(|parsed| parsed.jobs))
+}
+
+/// The long form of a file that is in the short form; `None` for any other valid file.
+pub(super) fn long_form(path: &Path) -> anyhow::Result<Option<serde_json::Value>> {
+    match SourceFile::read(path, false, &Default::default())?.with_input(floe_jobspec::parse_jobs)? {
+        Ok(parsed) => Ok(parsed.long_form),
+        Err(JobFileError::Invalid(errors)) => bail!("{errors}"),
+        Err(JobFileError::NeedsNix(needs)) => {
+            bail!("{}\nits long form would lose the packages and modules; floe.lib.evalJobs shows its jobs", needs.reason)
+        }
+    }
 }
 
 /// The app that a Nix file names.
@@ -207,7 +221,14 @@ impl<'a> SourceFile<'a> {
         });
         floe_model::release::dependencies_first(parsed.jobs)
             .into_iter()
-            .map(|job| Source { job, app: parsed.app.clone(), submission: submission.clone(), is_built, plan_warnings: Default::default() })
+            .map(|job| Source {
+                directives: parsed.directives.remove(&job.key()).unwrap_or_default(),
+                job,
+                app: parsed.app.clone(),
+                submission: submission.clone(),
+                is_built,
+                plan_warnings: Default::default(),
+            })
             .collect()
     }
 }
@@ -259,7 +280,7 @@ mod tests {
             let variable_flags =
                 [("token", "t0ken"), ("site", "shop.test")].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
             let submission = Some(JobSubmission { variable_flags, variables: "other = 1".to_owned(), ..JobSubmission::default() });
-            let mut sources = [Source { job, app: None, submission, is_built: false, plan_warnings: Default::default() }];
+            let mut sources = [Source { job, submission, ..Source::default() }];
             let mut dockerfiles = Dockerfiles::default();
             dockerfiles.take(&mut sources[0].job, None, &directory.path().join("jobs.nix")).unwrap();
             hide_build_arguments(&mut sources, &dockerfiles).unwrap();
@@ -271,7 +292,7 @@ mod tests {
 
     #[test]
     fn warnings_of_the_plan_are_not_repeated() {
-        let source = Source { job: Job::default(), app: None, submission: None, is_built: false, plan_warnings: Default::default() };
+        let source = Source::default();
         assert_eq!(source.new_warnings("a\nb"), ["a", "b"]);
         source.plan_warnings.get_or_init(|| "a".to_owned());
         assert_eq!(source.new_warnings("a\nb"), ["b"]);

@@ -104,6 +104,8 @@ async fn run_jobs(
         let is_last = files.peek().is_none();
         // Submit all jobs of a file before following any, because one may wait for another.
         let mut submissions = Vec::new();
+        let secrets = super::generated::Secrets::of(&client, jobs.iter().map(|(source, _)| source));
+        secrets.create().await?.iter().for_each(|line| progress.done(line));
         for (source, job) in jobs {
             submissions.push(submit(&client.in_namespace(job.namespace.as_str()), source, job, progress).await?);
         }

@@ -161,7 +161,7 @@ impl Running {
     pub(crate) fn stdout(&self) -> String {
         String::from_utf8_lossy(&self.out.text.lock().unwrap().0).into_owned()
     }
-    fn stderr(&self) -> String {
+    pub(crate) fn stderr(&self) -> String {
         self.err.wait_for(|_| false)
     }
 

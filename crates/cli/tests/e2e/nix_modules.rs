@@ -156,3 +156,62 @@ fn errors_name_the_file_and_the_option() {
         assert!(!output.status.success() && message.contains(expected) && message.contains("wrong.nix"), "{source}: {stderr}");
     }
 }
+
+/// The jobs of a file as the CLI reads them, with what it would generate and upgrade.
+fn parsed(name: &str, text: &str) -> String {
+    let file = floe_jobspec::parse_jobs(&floe_jobspec::ParseInput::text(text, name, floe_jobspec::Format::from_path(name))).unwrap();
+    let asked = file.directives.values().filter(|own| !own.generated.is_empty()).map(|own| (&own.generated, &own.upgrade_from));
+    format!("{:#?}", (file.app, &file.jobs, Vec::from_iter(asked)))
+}
+
+#[test]
+fn an_app_in_the_short_form_has_the_same_jobs_with_nix() {
+    let (nix, samples) = (Evaluator::new(), repository().join("formats/apps"));
+    for name in ["changed", "django", "failover", "least", "mariadb"] {
+        let file = samples.join(format!("{name}.nix"));
+        assert_eq!(parsed("a.json", &stdout(&nix.render(&file))), parsed("a.nix", &fs::read_to_string(&file).unwrap()), "{name}");
+    }
+    let tools =
+        r#"lib.genAttrs [ "bash" "cacert" "coreutils" "gnugrep" "gnused" "patroni" "pgbackrest" ] (name: { outPath = "/${name}"; })"#;
+    let jobs = nix.evaluate(&format!("self.lib.evalJobs {{ args.pkgs = {tools}; file = {}/packages.nix; }}", samples.display()));
+    let [found, frozen] =
+        [stdout(&jobs), fs::read_to_string(samples.join("packages.json")).unwrap()].map(|text| text.parse::<Json>().unwrap());
+    assert_eq!(found, frozen);
+}
+
+#[test]
+fn the_short_form_merges_as_options_do_and_takes_no_name_from_a_project() {
+    let nix = Evaluator::new();
+    let render = |source: &str| nix.render(&nix.write("app.nix", source));
+    let modules = r#"{ lib, config, ... }: {
+      imports = [ { app = { postgres = 17; env.A = "a"; web.count = lib.mkDefault 9; redis = lib.mkIf false 8; }; } ];
+      app = { name = "a"; image = "a:1"; postgres.memory = 100; env.B = config.app.name; web = { port = 80; count = 3; }; };
+      defaults.job.priority = 70;
+      defaults.task.kill_timeout = "1s";
+      job.web.update.auto_revert = lib.mkIf false false;
+      job.db.group.db.backup = lib.mkForce null;
+    }"#;
+    let plain = r#"{
+      app = { name = "a"; image = "a:1"; postgres = { version = 17; memory = 100; }; env = { A = "a"; B = "a"; }; web = { port = 80; count = 3; }; };
+      job = { web.priority = 70; db = { priority = 70; group.db.backup = null; }; };
+    }"#;
+    assert_eq!(parsed("a.json", &stdout(&render(modules))), parsed("a.nix", plain));
+    let own = nix.evaluate(&format!(
+        "(lib.evalModules {{ modules = [ (self.lib.appModule {{ }}) {plain} ]; }}).config.rendered.web.group.web.count"
+    ));
+    assert_eq!(stdout(&own).trim(), "3");
+
+    let refusal = String::from_utf8(render("{\n app = { name = \"a\"; image = \"a\";\n  wbe.port = 1; };\n}").stderr).unwrap();
+    assert!(refusal.contains("app.wbe: unknown key: did you mean web?"), "{refusal}");
+    let task = r#"group.g.task.t.driver = "exec";"#;
+    let option = format!(
+        r#"{{ lib, config, ... }}: {{ options.app.name = lib.mkOption {{ }}; config = {{ app.name = "own"; job.${{config.app.name}}.{task} }}; }}"#
+    );
+    let imported = format!(
+        r#"{{ lib, config, ... }}: {{ imports = [ {{ options.app.name = lib.mkOption {{ }}; }} ]; app.name = "own"; job.${{config.app.name}}.{task} }}"#
+    );
+    for (source, name) in [(format!("{{ app.{task} }}"), "app"), (option, "own"), (imported, "own")] {
+        let jobs = stdout(&render(&source)).parse::<Json>().unwrap()["job"].clone();
+        assert_eq!(jobs, serde_json::json!({ name: { "group": { "g": { "task": { "t": { "driver": "exec" } } } } } }), "{source}");
+    }
+}

@@ -40,6 +40,7 @@ impl Drop for Disk {
 }
 
 mod slow {
+    mod apps;
     mod failover;
     mod outages;
     mod replacement;

@@ -38,7 +38,7 @@ pub(super) fn used_images(dockerfile: &str, mut arguments: StringMap) -> BTreeSe
 }
 
 /// Replaces `$NAME`, `${NAME}` and `${NAME:-DEFAULT}`.
-fn expand(line: &str, arguments: &StringMap) -> String {
+pub(super) fn expand(line: &str, arguments: &StringMap) -> String {
     /// No image has a longer name, and `ARG`s that repeat each other would grow exponentially.
     const MAX_VALUE_BYTES: usize = 512;
     let mut parts = line.split('$');

@@ -14,6 +14,9 @@ use crate::convert::{FinishContext, Output};
 
 /// The app that a file or a job names.
 pub(crate) const APP_KEY: &str = "~app";
+/// The temporary JSON keys of `upgrade_from` and `generate`, which the CLI carries out.
+pub(crate) const UPGRADE_KEY: &str = "~upgrade_from";
+pub(crate) const GENERATE_KEY: &str = "~generate";
 
 /// A whole job file.
 pub(crate) static JOB_FILE: Schema =
@@ -24,6 +27,7 @@ static JOB: Schema = Schema {
         attr("region", "Region", Kind::Text),
         attr("namespace", "Namespace", Kind::Text),
         attr("app", APP_KEY, Kind::Text),
+        attr("upgrade_from", UPGRADE_KEY, Kind::Text),
         attr("id", "ID", Kind::Text),
         attr("name", "Name", Kind::Text),
         attr("type", "Type", Kind::Enum(check_enum::<JobType>)),

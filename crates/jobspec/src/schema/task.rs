@@ -4,7 +4,7 @@ use floe_model::task::{AfterState, ChangeMode, LifecycleHook};
 use serde_json::{Value as Json, json};
 
 use super::{
-    COUNT, Child, EMPTY, INT, Kind, Schema, attr, check_enum,
+    COUNT, Child, EMPTY, GENERATE_KEY, INT, Kind, Schema, attr, check_enum,
     group::CONSUL,
     labelled, many, named,
     network::RESOURCES,
@@ -148,7 +148,13 @@ pub(super) static SECRET: Schema = Schema {
         attr("path", "Path", Kind::Text),
         attr("config", "Config", Kind::Untyped),
         attr("env", "Env", Kind::TextMap),
+        attr("generate", GENERATE_KEY, Kind::TextList),
     ],
+    finish: |out, finish| {
+        if let Err(message) = crate::directives::check_generate(out) {
+            finish.error(message);
+        }
+    },
     ..EMPTY
 };
 

@@ -5,4 +5,5 @@ mod golden;
 mod hello;
 mod language;
 mod policies;
+mod short_form;
 mod volumes;

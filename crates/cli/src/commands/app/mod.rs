@@ -1,6 +1,7 @@
 //! `floe apps` and `floe app`.
 
 mod contents;
+mod init;
 mod remove;
 mod token;
 
@@ -26,6 +27,7 @@ pub(super) async fn command(global: &Global, command: &AppCommand) -> anyhow::Re
             });
             View::json_or(*json, &app, |app| describe(app).then(problems::section(&open)))
         }
+        AppCommand::Init(args) => init::command(args),
         AppCommand::Remove(args) => remove::command(global, args).await,
         AppCommand::Token { app, ttl, previews, prefix } => {
             token::command(global, app, ttl.unwrap_or_default(), previews.then_some(prefix)).await

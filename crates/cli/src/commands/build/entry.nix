@@ -55,11 +55,13 @@ let
   declared = if builtins.isFunction (import path) then builtins.functionArgs (import path) else { };
   unknown = builtins.attrNames (removeAttrs args (builtins.attrNames declared));
 
+  read = (import ./jobs { inherit (provided) lib; }).read {
+    file = path;
+    args = provided // { inherit system; } // args;
+  };
   json = builtins.toJSON {
-    job = (import ./jobs { inherit (provided) lib; }).eval {
-      file = path;
-      args = provided // { inherit system; } // args;
-    };
+    job = read.jobs;
+    inherit (read) origins;
   };
 in
 if isStrict && unknown != [ ] then

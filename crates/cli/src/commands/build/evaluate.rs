@@ -20,6 +20,10 @@ use std::{collections::BTreeMap, fs, path::Path, process::ExitCode};
 /// The Nix code that evaluates job files. It is embedded so that a project needs no floe input.
 const LIBRARY: &[(&str, &str)] = &[
     ("default.nix", include_str!("entry.nix")),
+    ("jobs/app.nix", include_str!("../../../../../nix/lib/jobs/app.nix")),
+    ("jobs/app-keys.nix", include_str!("../../../../../nix/lib/jobs/app-keys.nix")),
+    ("jobs/app-options.nix", include_str!("../../../../../nix/lib/jobs/app-options.nix")),
+    ("jobs/app-v1.nix", include_str!("../../../../../nix/lib/jobs/app-v1.nix")),
     ("jobs/default.nix", include_str!("../../../../../nix/lib/jobs/default.nix")),
     ("jobs/modular-service.nix", include_str!("../../../../../nix/lib/jobs/modular-service.nix")),
     ("jobs/options.nix", include_str!("../../../../../nix/lib/jobs/options.nix")),

@@ -214,6 +214,9 @@ fn add_jobs(declared: &mut Declaration, machines: &Machines) -> anyhow::Result<B
             let own = name.rsplit_once('.').and_then(|(entry, _)| set.sources.get(entry)).or(set.file.as_ref());
             if let std::collections::btree_map::Entry::Vacant(slot) = files.entry(source.job.key()) {
                 slot.insert(own.cloned().unwrap_or_else(|| format!("services.floe.jobs of {host}")));
+                for (path, keys) in source.directives.generated {
+                    declared.keys.entry(VariableKey { namespace: source.job.namespace.clone(), path }).or_default().extend(keys);
+                }
                 declared.apps.extend(source.app.map(|app| (source.job.key(), app)));
                 declared.jobs.push(source.job);
             }

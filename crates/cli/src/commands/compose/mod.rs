@@ -136,13 +136,7 @@ pub(super) async fn prepare(
     }
     let left_out =
         jobs.iter().filter(|job| !is_selected(job)).map(|job| job.id.clone()).chain(conversion.disabled.iter().map(JobId::new)).collect();
-    let sources = jobs.into_iter().map(|job| Source {
-        job,
-        app: project.app.clone(),
-        submission: None,
-        is_built: false,
-        plan_warnings: Default::default(),
-    });
+    let sources = jobs.into_iter().map(|job| Source { job, app: project.app.clone(), ..Source::default() });
     let sources = source::select(sources.collect(), &names)?;
     Ok(Prepared { app, sources, left_out, uploads: Uploads { local, conversion, stored, running } })
 }

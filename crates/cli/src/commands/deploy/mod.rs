@@ -5,7 +5,9 @@ mod release;
 use super::{
     block_on,
     build::{BuildHost, BuildOptions, Dockerfiles, Store, Transfer, attach_uploads, default_file},
-    client, compose, connect, job, plan, scope, source,
+    client, compose, connect,
+    generated::Secrets,
+    job, plan, scope, short_form, source,
 };
 use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
 use anyhow::Context;
@@ -41,7 +43,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     anyhow::ensure!(!args.pull || !dockerfiles.is_empty(), "-pull is for Compose projects and build blocks");
     let global = &select_app(global, source::common_app(&all)?.as_deref(), args)?;
     let client = client(global)?;
-    let query = query(global, &file.file, args);
+    short_form::validate(&all)?;
     if files.len() > 1 {
         // A release has one source text for all its jobs.
         all.iter_mut().for_each(|source| source.submission = None);
@@ -55,9 +57,13 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         crate::output::line(format!("The file names its own target: {named}"));
     }
     block_on(async {
+        let args = &with_due_upgrade(&client, &sources, args).await?;
+        let query = query(global, &file.file, args);
+        let secrets = Secrets::of(&client, &sources).moved_from(args.from.clone().filter(|_| global.stage.is_none()));
+        secrets.check(global.stage.as_deref(), args.dry_run).await?;
         let request = |sources: &[_]| release::request(sources, left_out.clone(), &file.file, args);
         let own_client = sources.first().map_or_else(|| client.clone(), |first| job::job_client(&client, &first.job));
-        let missing = scope::name_missing_variables(global, &own_client, &request(&sources), &query).await;
+        let missing = scope::name_missing_variables(global, &own_client, &request(&sources), &query, &secrets).await;
         for source in &mut sources {
             dockerfiles.build(&job::job_client(&client, &source.job), &mut source.job, args.pull).await?;
         }
@@ -78,7 +84,11 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         }
         // The rollout needs no connection to the build host.
         drop(store);
-        let reason = match (release::Deploy { global, client: &client, query: &query, args, missing }).run(&mut sources, &request).await? {
+        if !args.dry_run {
+            secrets.create().await?.into_iter().for_each(crate::output::line);
+        }
+        let deploy = release::Deploy { global, client: &client, query: &query, args, missing, secrets: Some(&secrets) };
+        let reason = match deploy.run(&mut sources, &request).await? {
             release::Attempt::Ended(code) => return Ok(code),
             release::Attempt::Impossible(reason) => reason,
         };
@@ -101,6 +111,14 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         };
         job::submit_all(&client, sources, &run).await
     })
+}
+
+/// A job's `upgrade_from` stands for `-upgrade`, unless a flag rules that out. The release is then refused for the data that it would leave.
+async fn with_due_upgrade(client: &ApiClient, sources: &[source::Source], args: &DeployArgs) -> anyhow::Result<DeployArgs> {
+    if args.upgrade.is_some() || args.from.is_some() || !args.jobs.is_empty() || args.preserve_counts {
+        return Ok(args.clone());
+    }
+    Ok(DeployArgs { upgrade: scope::due_upgrade(client, sources).await?, ..args.clone() })
 }
 
 /// Prints the target, and returns it.
@@ -159,7 +177,10 @@ async fn release_project(global: &Global, client: &ApiClient, project: &compose:
     if !args.dry_run {
         uploads.send(client).await?;
     }
-    let code = match (release::Deploy { global, client, query: &query, args, missing: Vec::new() }).run(&mut sources, &request).await? {
+    let code = match (release::Deploy { global, client, query: &query, args, missing: Vec::new(), secrets: None })
+        .run(&mut sources, &request)
+        .await?
+    {
         release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
         release::Attempt::Ended(code) => code,
     };

@@ -3,13 +3,14 @@
 use crate::{
     args::{Global, deploy::DeployArgs},
     commands::{
+        generated::Secrets,
         job::{image_hints, job_client, warn_of_own_region},
         origin,
         outage::patiently,
         plan,
         release::{self, Detail},
         scope::Query,
-        scripts,
+        scripts, short_form,
         source::Source,
         unreachable, volume,
     },
@@ -92,6 +93,7 @@ pub(super) struct Deploy<'a> {
     pub(super) args: &'a DeployArgs,
     /// The missing variables that the user was told of.
     pub(super) missing: Vec<String>,
+    pub(super) secrets: Option<&'a Secrets>,
 }
 
 impl Deploy<'_> {
@@ -145,12 +147,16 @@ impl Deploy<'_> {
         }
         let planned = match client.call(endpoint::PlanRelease, query, &request).await {
             Err(error) if error.is_unsupported() => return Ok(Attempt::Impossible("not all servers are upgraded")),
-            planned => planned?.value,
+            planned => planned.map_err(|error| renamed(error, sources))?.value,
         };
         if !steps.is_empty() && !planned.runs_steps {
             return Ok(Attempt::Impossible("not all servers are upgraded"));
         }
-        self.show(client, sources, &planned).await?;
+        let mut shown = planned.clone();
+        if !args.verbose {
+            short_form::rename_plans(&mut shown, sources);
+        }
+        self.show(client, sources, &shown).await?;
         if args.dry_run {
             return Ok(Attempt::Ended(ExitCode::SUCCESS));
         }
@@ -181,7 +187,10 @@ impl Deploy<'_> {
         let is_unsent = |text: &str| {
             args.dry_run && Phrase::AwaitsImage.is_in(text) && images(sources).any(|image| is_pushed(image) && image.contains('@'))
         };
-        let is_told = |text: &str| Phrase::AwaitsVariable.is_in(text) && self.missing.iter().any(|path| text.contains(path));
+        let is_told = |text: &str| {
+            (Phrase::AwaitsVariable.is_in(text) && self.missing.iter().any(|path| text.contains(path)))
+                || (args.dry_run && self.secrets.is_some_and(|secrets| secrets.explains(text)))
+        };
         planned
             .warnings
             .iter()
@@ -217,6 +226,14 @@ impl Deploy<'_> {
         }
         Ok(())
     }
+}
+
+/// A refusal in the terms of the file.
+fn renamed(mut error: ApiError, sources: &[Source]) -> ApiError {
+    if let ApiError::Refused { message, .. } = &mut error {
+        *message = short_form::rename(message, sources);
+    }
+    error
 }
 
 /// Starts the release, once no other is in its way. Returns it, or the running one that has the same jobs.

@@ -2,7 +2,7 @@
 
 use super::{Outcome, OutcomeCounts, Reconciler};
 use crate::{
-    commands::{job::ensure_same_region, plan, release, scope},
+    commands::{generated::Secrets, job::ensure_same_region, plan, release, scope, source::Source},
     output::{self, diff},
 };
 use anyhow::{bail, ensure};
@@ -28,10 +28,16 @@ impl Reconciler<'_> {
         if self.named_app().is_some() { vec![declared.map(|(_, job)| job).collect()] } else { membership::partition(declared) }
     }
 
-    fn query(&self) -> scope::Query {
+    fn sources(&self, jobs: &[&Job]) -> Vec<&Source> {
+        jobs.iter().filter_map(|job| self.declared.jobs.get(&job.id)).map(|(_, source)| source).collect()
+    }
+
+    async fn query(&self, jobs: &[&Job]) -> Result<scope::Query, ApiError> {
         let mut query = scope::consent(&Default::default());
         query.push(("named", self.named_app().is_some().to_string()));
-        query
+        let upgrade = scope::due_upgrade(&self.client, self.sources(jobs)).await?;
+        query.extend(upgrade.into_iter().flat_map(|volume| [("upgrade", volume.clone()), ("leave", volume)]));
+        Ok(query)
     }
 
     /// Whether a named app cannot be released without the operator. Its jobs must then keep running where they were.
@@ -40,7 +46,7 @@ impl Reconciler<'_> {
             return Ok(false);
         }
         let request = self.request(&self.apps().concat(), &self.steps().await?);
-        let query = [self.query(), vec![("review", "true".to_owned())]].concat();
+        let query = [self.query(&self.apps().concat()).await?, vec![("review", "true".to_owned())]].concat();
         // The release itself reports the error.
         Ok(self.client.call(endpoint::PlanRelease, &query, &request).await.is_err())
     }
@@ -87,10 +93,10 @@ impl Reconciler<'_> {
         for job in jobs {
             ensure_same_region(&self.client, job).await?;
         }
-        let request = self.request(jobs, steps);
-        let mut planned = self.client.call(endpoint::PlanRelease, &self.query(), &request).await?.value;
+        let (request, query, secrets) = (self.request(jobs, steps), self.query(jobs).await?, Secrets::of(&self.client, self.sources(jobs)));
+        let mut planned = self.client.call(endpoint::PlanRelease, &query, &request).await?.value;
         if !self.scope.is_quiet {
-            planned.warnings.iter().for_each(|warning| output::warning(warning));
+            planned.warnings.iter().filter(|warning| !secrets.explains(warning)).for_each(|warning| output::warning(warning));
         }
         let mut outcomes = Vec::new();
         for job in planned.release.jobs.iter().filter(|job| job.action != ReleaseAction::Keep) {
@@ -117,7 +123,8 @@ impl Reconciler<'_> {
             if let Some(name) = self.named_app() {
                 scope::create_app(&self.client, name, &Vec::new()).await?;
             }
-            let started = self.client.call(endpoint::StartRelease, &self.query(), &request).await?.value;
+            self.generate(&secrets).await?;
+            let started = self.client.call(endpoint::StartRelease, &query, &request).await?.value;
             let (made, retry) = (&started.release, release::hint(&self.client, "releases retry", &started.release));
             detail = format!("release {} of app {:?}", made.number, made.app);
             if started.is_existing && !made.is_running() {
@@ -125,6 +132,8 @@ impl Reconciler<'_> {
                 let cause = if made.description.is_empty() { String::new() } else { format!(" ({})", made.description) };
                 bail!("{detail} had these jobs and ended as {}{cause}; {retry} repeats it", made.status);
             }
+        } else {
+            self.generate(&secrets).await?;
         }
         for (outcome, id) in outcomes {
             self.record(counts, outcome, id, if outcome == Outcome::Unchanged { "" } else { &detail });

@@ -5,6 +5,7 @@ mod data;
 mod ownership;
 mod releases;
 mod secrets;
+mod short_form;
 mod stages;
 mod teams;
 

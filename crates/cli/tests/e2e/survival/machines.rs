@@ -15,7 +15,8 @@ use serde_json::json;
 use std::{
     fs, io,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    path::PathBuf,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
     sync::{Arc, Mutex},
     thread,
 };
@@ -148,6 +149,22 @@ impl<'w> Machines<'w> {
         let mut command = self.world.program("sh", &["-ec", &format!("floe() {{ '{}' \"$@\"; }}\n{line}", binary())]);
         command.current_dir(self.world.dir().join(dir)).env("FLOE_ADDR", format!("http://{}", agent.http()));
         host.run(|| run(command))
+    }
+
+    /// A command for a machine that runs a Bash script in the new directory `dir` of the world. It has `floe` on its `PATH`, the machine's
+    /// address in `INGRESS`, and the directory of its Caddy in `CADDY_DIR`.
+    pub(super) fn script(&self, index: usize, dir: &str, file: &str) -> Command {
+        let (Machine { host, agent, ingress, .. }, dir) = (&self.all[index], self.world.dir().join(dir));
+        fs::create_dir_all(&dir).unwrap();
+        let path = format!("{}:{}", Path::new(&binary()).parent().unwrap().display(), std::env::var("PATH").unwrap());
+        let mut command = self.world.program("bash", &[file]);
+        command.current_dir(dir).envs([
+            ("PATH", path),
+            ("FLOE_ADDR", format!("http://{}", agent.http())),
+            ("INGRESS", host.ip().to_string()),
+        ]);
+        command.env("CADDY_DIR", ingress).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
     }
 
     /// Ends what runs on a disk, so that it can be unmounted.

@@ -40,8 +40,12 @@ fn guide_takes_django_through_a_week() {
         let laptop = Workstation::new(world, &tools);
         laptop.sh(&format!("rm -r ./*; cp -r {example}/. .")).ok();
         laptop.edit("jobs.nix", "shop.example.com", NAME);
-        laptop.edit("jobs.nix", "postgres:17", &format!("docker-archive:{IMAGES}/db-postgres17.tar"));
-        laptop.edit("jobs.nix", "service = {", "update.min_healthy_time = \"1s\"; service = {");
+        laptop.edit(
+            "jobs.nix",
+            "postgres = 17",
+            &format!("postgres = {{ version = 17; image = \"docker-archive:{IMAGES}/db-postgres17.tar\"; }}"),
+        );
+        laptop.edit("jobs.nix", "app = {", "job.web.update.min_healthy_time = \"1s\"; app = {");
         let commit =
             laptop.sh("git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm test; git rev-parse HEAD");
 
@@ -58,26 +62,25 @@ fn guide_takes_django_through_a_week() {
         let image =
             |job: &str| server.api().get(&format!("/v1/job/{job}?namespace=shop"))["TaskGroups"][0]["Tasks"][0]["Config"]["image"].clone();
 
-        let secrets = next("var set");
-        laptop.sh(secrets).ok();
-        let deploy = next("floe deploy");
-        let first = laptop.sh(deploy).ok();
+        laptop.sh(&format!("mkdir ../new; cp Dockerfile ../new; cd ../new\n{}", next("app init"))).ok();
+        let first = laptop.sh(next("floe deploy")).ok();
         assert!(first.contains("Deploying to context prod") && first.ends_with(&format!("https://{NAME}\n")), "{first}");
         laptop.sh(next("volume backup")).ok();
         assert_contains(&laptop.sh(next("-monitor")).ok(), &commit.ok()[..7]);
         wait_page(world, "Products: 0");
+        assert_eq!(laptop.sh("floe exec -job db psql -U app -Atc 'SHOW is_superuser'").ok(), "off\n");
 
         add("0002_tea");
         laptop.edit("shop/urls.py", "Products", "In stock");
         assert_contains(&laptop.sh(next("-backup")).ok(), "Applying shop.0002_tea");
         wait_page(world, "In stock: 1");
-        let (good, database) = (image("shop"), instances("db"));
+        let (good, database) = (image("web"), instances("db"));
 
         under_traffic(world, || {
             add("0003_price");
             let failed = laptop.sh(next("floe deploy"));
             assert_contains(&failed.stdout, "relation \"prodcut\" does not exist");
-            assert_eq!((failed.code, &image("shop"), &image("cleanup")), (Some(2), &good, &good));
+            assert_eq!((failed.code, &image("web"), &image("cleanup")), (Some(2), &good, &good));
             laptop.edit("shop/migrations/0003_price.py", "prodcut", "product");
             laptop.edit("shop/urls.py", "In stock", "Available");
             laptop.sh(next("floe deploy")).ok();
@@ -87,9 +90,9 @@ fn guide_takes_django_through_a_week() {
             wait_page(world, "In stock");
             assert_eq!(image("cleanup"), good);
 
-            let before = instances("shop");
+            let before = instances("web");
             laptop.sh(next("SECRET_KEY")).ok();
-            eventually("the instances are replaced", || instances("shop").iter().all(|id| !before.contains(id)).then_some(()));
+            eventually("the instances are replaced", || instances("web").iter().all(|id| !before.contains(id)).then_some(()));
             assert_contains(&laptop.sh(next("floe console")).ok(), "[X] 0002_tea");
             assert_contains(&laptop.sh(next("floe exec")).ok(), "price");
         });
@@ -111,16 +114,15 @@ fn guide_takes_django_through_a_week() {
         laptop.sh(&format!("FLOE_TOKEN={} floe var get nomad/apps/shop", previews.trim())).fails(1, &["Permission denied"]);
 
         let copy = format!(
-            "mkdir ../blog; cp -r ./* ../blog; cd ../blog; sed -i 's/app = .shop./app = \"blog\"/; s/{NAME}/blog.{NAME}/' jobs.nix"
+            "mkdir ../blog; cp -r ./* ../blog; cd ../blog; sed -i 's/name = .shop./name = \"blog\"/; s/{NAME}/blog.{NAME}/' jobs.nix"
         );
-        let secrets = secrets.lines().last().unwrap().replace("apps/shop", "apps/blog");
-        laptop.sh(&format!("{copy}\n{secrets}\n{deploy}\nfloe exec -job db psql -U postgres -c 'DELETE FROM product'")).ok();
+        laptop.sh(&format!("{copy}\nfloe deploy\nfloe exec -job db psql -U app -c 'DELETE FROM product'")).ok();
         eventually("the second app serves", || page(world, &format!("blog.{NAME}")).contains("Available: 0").then_some(()));
-        assert_contains(&laptop.sh(next("app remove")).ok(), "Kept the volumes: db");
+        assert_contains(&laptop.sh(next("app remove")).ok(), "Kept the volumes: postgres17");
         wait_page(world, "Available: 1");
 
         laptop.sh(next("volume backups")).ok();
-        laptop.sh("floe exec -job db psql -U postgres -c 'DELETE FROM product'").ok();
+        laptop.sh("floe exec -job db psql -U app -c 'DELETE FROM product'").ok();
         wait_page(world, "Available: 0");
         laptop.sh(next("restore -yes")).ok();
         wait_page(world, "Available: 1");
@@ -128,5 +130,57 @@ fn guide_takes_django_through_a_week() {
             laptop.sh(next(command)).ok();
         }
         assert_eq!(blocks.next(), None, "the guides have commands that this test does not run");
+    });
+}
+
+/// The indented commands of a section of a page.
+fn commands(page: &str, section: &str) -> Vec<String> {
+    let text = fs::read_to_string(format!("{REPOSITORY}/docs/{page}")).unwrap();
+    let (_, rest) = text.split_once(&format!("\n## {section}\n")).unwrap();
+    rest.split("\n## ").next().unwrap().split("\n\n").filter(|block| block.starts_with("    ")).map(str::to_owned).collect()
+}
+
+#[test]
+fn the_app_of_the_last_release_moves_to_the_short_form_with_its_rows() {
+    let (example, tools) = (format!("{REPOSITORY}/examples/django"), format!("{REPOSITORY}/crates/cli/tests/e2e/deploy"));
+    prepare_example();
+    crate::databases::slow::prepare_images();
+    assert!(Command::new(format!("{tools}/docker")).args(["prepare", &example]).status().unwrap().success());
+    world(|world| {
+        let node = world.agent("n1").backs_up_to(&Repository::new(world)).set(|c| {
+            c["client"]["advertise_ip"] = json!(HOST);
+            c["client"]["images"]["sources"] = json!([IMAGES]);
+        });
+        let (_server, _caddy) = start_ingress(world, node);
+        let (laptop, image) = (Workstation::new(world, &tools), format!("\"docker-archive:{IMAGES}/db-postgres17.tar\""));
+        laptop.sh(&format!("rm -r ./*; git -c safe.directory='*' -C {REPOSITORY} archive 0b91ab73:examples/django | tar -x")).ok();
+        laptop.edit("jobs.nix", "shop.example.com", NAME);
+        laptop.edit("jobs.nix", "\"postgres:17\"", &image);
+        laptop
+            .sh("floe context add prod ssh://root@n1.example.com; floe var set nomad/apps/shop SECRET_KEY=first DB_PASSWORD=0123abcd")
+            .ok();
+        laptop.sh("floe deploy; floe exec -job db psql -U postgres -c \"INSERT INTO product VALUES ('a'), ('b')\"").ok();
+        wait_page(world, "Products: 2");
+
+        let [copy, deploy] = <[String; 2]>::try_from(commands("guide/long-form.md", "Move an app to the short form")).unwrap();
+        laptop.sh(&copy).ok();
+        laptop.sh(&format!("cp -r {example}/. .")).ok();
+        laptop.edit("jobs.nix", "shop.example.com", NAME);
+        laptop.edit("jobs.nix", "postgres = 17", &format!("postgres = {{ version = 17; image = {image}; }}"));
+        laptop.sh("floe deploy -prune").fails(1, &["volume \"db\""]);
+        laptop.sh(&deploy).ok();
+        wait_page(world, "Products: 2");
+        let owner = "floe console web -- printenv SECRET_KEY; floe exec -job db psql -U app -Atc 'ALTER TABLE product ADD price int; SHOW is_superuser'";
+        assert_eq!(laptop.sh(owner).ok().replace('\r', ""), "first\nALTER TABLE\noff\n");
+        laptop.sh("floe volume drill postgres17").ok();
+
+        let page = fs::read_to_string(format!("{REPOSITORY}/docs/guide/long-form.md")).unwrap();
+        let long = page.split("```").find_map(|block| block.strip_prefix("nix\nlet")).unwrap();
+        let long = format!("let{long}").replace("app = \"shop\"", "app = \"long\"").replace("\"postgres:17\"", &image);
+        fs::write(laptop.file("jobs.nix"), long.replace("shop.example.com", &format!("long.{NAME}"))).unwrap();
+        laptop.sh("floe deploy").ok();
+        eventually("the long form serves", || {
+            crate::deploy::slow::page(world, &format!("long.{NAME}")).contains("Products: 0").then_some(())
+        });
     });
 }
