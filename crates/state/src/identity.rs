@@ -8,6 +8,7 @@ use crate::{
 use floe_model::{
     Allocation, Task,
     acl::{Permissions, Workload},
+    data_step::{DataAction, DataStep},
     keyring::SigningAlgorithm,
 };
 
@@ -30,7 +31,15 @@ impl State {
             let mut scratch = self.running_data_operations().filter_map(|operation| Some(&operation.scratch.as_ref()?.job));
             scratch.find(|job| job.namespace == workload.namespace && job.id == workload.job)
         });
-        workload.permissions_in_app(job.and_then(|job| job.app()), self.policies().map(|policy| &**policy))
+        let app = job.and_then(|job| job.app()).or_else(|| self.app_that_fetches_for(workload));
+        workload.permissions_in_app(app, self.policies().map(|policy| &**policy))
+    }
+
+    /// An upgrade pulls the images of all its jobs first, with their secrets, and so also of a job that it has yet to register.
+    fn app_that_fetches_for(&self, workload: &Workload) -> Option<&str> {
+        let mut running = self.releases().filter(|release| release.is_running() && release.namespace == workload.namespace);
+        let fetches = |step: &DataStep| step.jobs.iter().any(|job| job.parent_id == workload.job.as_str());
+        running.find(|release| release.step(DataAction::Fetch).is_some_and(fetches)).map(|release| release.app.as_str())
     }
 
     /// The signing algorithm that a new root key inherits: that of the key which is active just before it.
