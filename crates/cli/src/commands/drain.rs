@@ -7,6 +7,7 @@ pub(super) use pinned::pins;
 
 use super::{
     node::local_node_id,
+    outage::patiently,
     resolve,
     volume::{EXIT_INTERRUPTED, Moves},
 };
@@ -143,8 +144,9 @@ async fn watch(client: &ApiClient, id: &NodeId, pinned: &[Allocation]) -> anyhow
     let mut migrating = BTreeSet::new();
     loop {
         // Read the node before its allocations, so that the last migration is printed before the drain's completion.
-        let node = client.node(id.as_str()).await?;
-        for alloc in client.node_allocations(id.as_str()).await? {
+        let read = async || Ok((client.node(id.as_str()).await?, client.node_allocations(id.as_str()).await?));
+        let (node, allocs) = patiently(read, |error| output::note(&format!("Waiting for the cluster: {error}"))).await?;
+        for alloc in allocs {
             let is_migrating = alloc.desired_transition.migrate == Some(true);
             let is_replaced = alloc.is_server_terminal() && !alloc.client_status.is_terminal() && !alloc.next_allocation.is_empty();
             if is_migrating && alloc.client_status.is_terminal() && migrated.insert(alloc.id.clone()) {

@@ -1,6 +1,6 @@
 //! `floe failover`, and the roles and archives in other commands' status.
 
-use super::{resolve, rollout::confirm};
+use super::{outage::patiently, resolve, rollout::confirm};
 use crate::{
     args::failover::{DatabaseArgs, FailoverCommand, MemberArgs},
     output::{self, View, or_dash, row, table},
@@ -85,7 +85,9 @@ async fn switchover(client: &ApiClient, database: &DatabaseArgs) -> anyhow::Resu
     let asked = client.call(endpoint::ChangeFailover(job.clone()), &[], &request(database, FailoverAction::Switchover)).await?.value;
     let (former, started) = (primary(&asked).map(|member| member.index), Instant::now());
     loop {
-        if let Some(new) = primary(&read(client, &job).await?).filter(|member| Some(member.index) != former) {
+        let status = async || client.call(endpoint::JobFailover(job.clone()), &[], &()).await;
+        let groups = patiently(status, |error| output::note(&format!("Waiting for the cluster: {error}"))).await?.value;
+        if let Some(new) = primary(&groups).filter(|member| Some(member.index) != former) {
             return Ok(View::line(format!("The primary is now on node {}", new.node_name)));
         }
         ensure!(started.elapsed() < SWITCHOVER_TIMEOUT, "the primary has not handed over; floe logs {job} shows what Patroni says");

@@ -2,7 +2,7 @@
 
 use crate::{
     api::text,
-    command::Outcome,
+    command::{Outcome, Running},
     files::{cluster, floe, owner_and_other},
     http::Request,
     job::{service, web},
@@ -58,6 +58,24 @@ fn node_is_decommissioned_as_in_the_guide() {
         server.api().wait("the node is purged", "/v1/nodes", |nodes| {
             nodes.as_array()?.iter().all(|node| node["Name"] != owner.name()).then_some(())
         });
+    });
+}
+
+#[test]
+fn a_drain_is_watched_through_a_restart_of_the_server() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        agent.api().run_one(&service("s", "exec sleep 10000"));
+        let mut command = world.command(&["node", "drain", "-enable", "-no-deadline", "n1"]);
+        command.env("FLOE_ADDR", format!("http://{}", agent.http()));
+        let watcher = Running::start(command);
+        watcher.wait_for("is marked for migration");
+        assert!(agent.terminate().success());
+        // Longer than the watcher's interval.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        agent.start();
+        drain(world, &agent, &["-enable", "-force", "n1"]).ok();
+        assert!(watcher.wait().success(), "{}", watcher.stderr());
     });
 }
 
