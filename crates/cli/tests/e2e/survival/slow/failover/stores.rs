@@ -6,9 +6,12 @@ use super::{
 };
 use crate::{
     command::{Running, run},
-    world::{HOST, World, eventually},
+    world::{World, eventually},
 };
 use serde_json::json;
+
+/// The address of the third machine, which also runs the store.
+const STORE: &str = "10.77.0.3";
 
 fn sh(world: &World, line: &str) -> crate::command::Outcome {
     let mut command = world.program("sh", &["-ec", line]);
@@ -30,24 +33,25 @@ fn goes_back_to_a_time(shop: &Shop<'_>) {
 #[test]
 fn an_archive_is_kept_in_s3() {
     let store = |world: &World| {
-        let certificate = format!("-nodes -subj /CN=store -addext subjectAltName=IP:{HOST} -keyout tls/private.key -out tls/public.crt");
+        let certificate = format!("-nodes -subj /CN=store -addext subjectAltName=IP:{STORE} -keyout tls/private.key -out tls/public.crt");
         sh(world, &format!("mkdir tls; openssl req -x509 -newkey rsa:2048 {certificate}")).ok();
         let keys =
             crate::notifications::receivers::secret_file(world, "s3.env", "AWS_ACCESS_KEY_ID=floe\nAWS_SECRET_ACCESS_KEY=for-tests\n");
-        json!({ "repository": format!("s3:https://{HOST}:9000/archives/prod"), "environment_file": keys, "ca_file": world.dir().join("tls/public.crt") })
+        json!({ "repository": format!("s3:https://{STORE}:9000/archives/prod"), "environment_file": keys, "ca_file": world.dir().join("tls/public.crt") })
     };
     with_store(&[], store, |shop| {
         let mut minio =
-            shop.world.program("minio", &["server", "--quiet", "--address", &format!("{HOST}:9000"), "--certs-dir", "tls", "archive"]);
+            shop.world.program("minio", &["server", "--quiet", "--address", &format!("{STORE}:9000"), "--certs-dir", "tls", "archive"]);
         minio.current_dir(shop.world.dir()).envs([
             ("MINIO_ROOT_USER", "floe"),
             ("MINIO_ROOT_PASSWORD", "for-tests"),
             ("MINIO_UPDATE", "off"),
         ]);
-        let _minio = Running::start(minio);
+        let host = shop.machines.all[2].host;
+        let _minio = host.run(|| Running::start(minio));
         let signed = "--cacert tls/public.crt --aws-sigv4 aws:amz:us-east-1:s3 -u floe:for-tests -H x-amz-content-sha256:UNSIGNED-PAYLOAD";
         eventually("the bucket exists", || {
-            sh(shop.world, &format!("curl -f {signed} -X PUT https://{HOST}:9000/archives")).code.filter(|code| *code == 0)
+            host.run(|| sh(shop.world, &format!("curl -f {signed} -X PUT https://{STORE}:9000/archives"))).code.filter(|code| *code == 0)
         });
         goes_back_to_a_time(shop);
         sh(shop.world, "test -d archive/archives/prod/shop/db/backup").ok();
@@ -58,18 +62,19 @@ fn an_archive_is_kept_in_s3() {
 fn an_archive_is_kept_on_sftp() {
     let store = |world: &World| {
         let keys = "for key in host user; do ssh-keygen -q -t ed25519 -N '' -f $key; done";
-        sh(world, &format!("{keys}; echo \"[{HOST}]:2222 $(cut -d' ' -f1,2 host.pub)\" >known")).ok();
+        sh(world, &format!("{keys}; echo \"[{STORE}]:2222 $(cut -d' ' -f1,2 host.pub)\" >known")).ok();
         let dir = world.dir();
-        json!({ "repository": format!("sftp://root@{HOST}:2222{}/archive", dir.display()), "ssh_key_file": dir.join("user"), "known_hosts_file": dir.join("known") })
+        json!({ "repository": format!("sftp://root@{STORE}:2222{}/archive", dir.display()), "ssh_key_file": dir.join("user"), "known_hosts_file": dir.join("known") })
     };
     with_store(&[], store, |shop| {
         let dir = shop.world.dir().display();
         let settings = format!(
-            "ListenAddress {HOST}:2222\nHostKey {dir}/host\nAuthorizedKeysFile {dir}/user.pub\nStrictModes no\nPidFile none\nSubsystem sftp internal-sftp\n"
+            "ListenAddress {STORE}:2222\nHostKey {dir}/host\nAuthorizedKeysFile {dir}/user.pub\nStrictModes no\nPidFile none\nSubsystem sftp internal-sftp\n"
         );
         let config = shop.world.file("sshd_config", settings);
         sh(shop.world, "mkdir -p /run/sshd").ok();
-        let _sshd = Running::start(shop.world.program("/usr/sbin/sshd", &["-D", "-e", "-f", config.to_str().unwrap()]));
+        let sshd = shop.world.program("/usr/sbin/sshd", &["-D", "-e", "-f", config.to_str().unwrap()]);
+        let _sshd = shop.machines.all[2].host.run(|| Running::start(sshd));
         goes_back_to_a_time(shop);
         sh(shop.world, "test -d archive/shop/db/backup").ok();
     });
