@@ -93,6 +93,8 @@ fn bracket(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), Strin
             }
             // Between two characters, a dash denotes a range.
             Some('-') if !is_first && rest.peek() != Some(&']') => out.push('-'),
+            // Escaped, these two would be word boundaries.
+            Some(c @ ('<' | '>')) => out.push(c),
             Some(c) => {
                 out.push('\\');
                 if c.is_ascii_punctuation() {
@@ -142,6 +144,7 @@ mod tests {
         assert!(matches("[[a]+", "[a"));
         assert!(matches("[[:digit:]x]+", "1x2"));
         assert!(!matches("[~#]", "a"));
+        assert!(matches("[<>]+", "><"));
     }
 
     #[test]
