@@ -35,7 +35,7 @@ pub fn order(state: &State, row: &DatabaseRow, alloc: &Allocation, now: Timestam
         DataState::Partial => MemberOrder::Discard,
         _ if is_rebuilt || row.superseded.contains(&report.generation) => MemberOrder::Discard,
         _ => MemberOrder::Wait(format!(
-            "its volume has another database; to delete that and copy the primary, run floe failover rebuild -namespace {} -node {} {}",
+            "its volume has another database, or a copy that has diverged; to delete that and copy the primary, run floe failover rebuild -namespace {} -node {} {}",
             alloc.namespace, alloc.node_name, alloc.job_id
         )),
     }

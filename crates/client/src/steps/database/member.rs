@@ -1,7 +1,7 @@
 //! One start of a database's task: its command, the orders before its server starts, and the work while that runs.
 
 use super::{
-    archive, consul, hung_disk, script_arguments,
+    archive, consul, former_member, hung_disk, script_arguments,
     settings::{self, Endpoint, Patroni},
 };
 use crate::{
@@ -119,7 +119,7 @@ fn data_directory(spec: &TaskSpec) -> Result<String, String> {
 }
 
 /// Puts the script before the task's own command.
-fn wrap(spec: &mut TaskSpec, action: &str) {
+pub(super) fn wrap(spec: &mut TaskSpec, action: &str) {
     let own = std::mem::replace(&mut spec.command, "sh".to_owned());
     spec.args = script_arguments(action).into_iter().chain([own]).chain(std::mem::take(&mut spec.args)).collect();
 }
@@ -167,6 +167,7 @@ pub(crate) async fn prepare(launch: &mut Launch, store: Option<ArchiveStore>) ->
         let known: Vec<&str> = parameters.keys().map(String::as_str).chain(settings::REPLACED).collect();
         spec.env.insert("FLOE_KNOWN_SETTINGS".to_owned(), known.join(" ").replace('\'', ""));
         spec.env.insert("FLOE_SHARED_SETTINGS".to_owned(), settings::SHARED.join(" "));
+        spec.env.insert("FLOE_MEMBER_MARK".to_owned(), former_member::mark(&alloc, &task.name));
         let (files, mut warning) = (Files::of(spec), None);
         if group.has_archive() {
             spec.env.insert("FLOE_ARCHIVE".to_owned(), "on".to_owned());

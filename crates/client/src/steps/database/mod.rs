@@ -5,6 +5,7 @@
 
 mod archive;
 mod consul;
+mod former_member;
 mod hung_disk;
 mod member;
 mod settings;
@@ -14,9 +15,11 @@ use crate::{
     archive_store::ArchiveStore,
     events::{Event, send},
     host::Host,
+    task::error::LaunchError,
 };
 use floe_model::{Allocation, disconnect::group_of};
 use floe_node::link::Link;
+use floe_runtime::TaskSpec;
 use member::Member;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
@@ -38,6 +41,21 @@ pub(super) struct Database {
 
 fn is_database(launch: &Launch) -> bool {
     group_of(&launch.alloc).and_then(|group| group.database_task()).is_some_and(|task| task.name == launch.draft.task.name)
+}
+
+/// Makes a task that was a member, and no longer has failover, start through the script once more.
+async fn leave_failover(launch: &mut Launch) -> Result<(), LaunchError> {
+    if !launch.draft.spec.env.contains_key("PGDATA") || group_of(&launch.alloc).is_some_and(|group| group.is_replicated_database()) {
+        return Ok(());
+    }
+    let mark = former_member::mark(&launch.alloc, &launch.draft.task.name);
+    let leave = move |spec: &mut TaskSpec| {
+        if former_member::has_mark(spec, &mark) {
+            member::wrap(spec, "leave");
+        }
+        Ok(())
+    };
+    launch.update_spec(leave).await
 }
 
 impl Database {
@@ -65,7 +83,7 @@ impl Step for Database {
                 }
                 self.attend(launch);
             }
-            Ok(())
+            Ok(leave_failover(launch).await?)
         })
     }
 

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Starts PostgreSQL under Patroni or with an archive, and works on that archive.
 #
-# usage: member | single | recover COMMAND...   in place of the task's own command
+# usage: member | single | leave | recover COMMAND...   in place of the task's own command
 #        archive | base-backup TYPE | drop STANZA   in the running task
 #
 # The agent and this script exchange files in the secrets directory: the script reports what PGDATA has, and gets an order for each report.
@@ -148,6 +148,14 @@ add_line() {
   mv "$1.floe" "$1"
 }
 
+# usage: write_file FILE LINE
+write_file() {
+  printf '%s\n' "$2" >"$1.new"
+  hand_over "$1.new"
+  sync "$1.new" 2>/dev/null || sync
+  mv "$1.new" "$1"
+}
+
 admit_patroni() {
   sql <<END
 SELECT 'CREATE ROLE floe_failover' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'floe_failover') \gexec
@@ -178,10 +186,7 @@ found() {
     add_line "$PGDATA/pg_hba.conf" 'host all floe_failover all scram-sha-256'
     add_line "$PGDATA/pg_hba.conf" 'host replication floe_failover all scram-sha-256'
   fi
-  echo "$generation" >"$marker.new"
-  hand_over "$marker.new"
-  sync "$marker.new" 2>/dev/null || sync
-  mv "$marker.new" "$marker"
+  write_file "$marker" "$generation"
 }
 
 await_turn() {
@@ -201,9 +206,11 @@ member() {
   case $version in 'patroni '[0-3].*) fail "$version has no quorum commit; use Patroni 4 or later" ;; esac
   # Debian and pip install the client separately. nixpkgs' wrapper is no Python script, and always has it.
   read -r interpreter <"$(command -v patroni)"
-  case $interpreter in '#!'*python*) ${interpreter#??} -c 'import patroni.dcs.consul' || fail 'Patroni lacks its Consul client; install python3-consul' ;; esac
+  case $interpreter in '#!'*python*) ${interpreter#??} -c 'import patroni.dcs.consul' || fail 'Patroni cannot load its Consul client, which needs python3-consul and ca-certificates' ;; esac
   await_turn "$@"
   prepare_directory
+  # An empty member gets this file with its copy.
+  is_empty || [ "$(cat "$PGDATA/floe-member" 2>/dev/null)" = "$FLOE_MEMBER_MARK" ] || write_file "$PGDATA/floe-member" "$FLOE_MEMBER_MARK"
   mkdir -p "$home/config" && hand_over "$home/config"
   # They are meant for the app's clients, and would redirect Patroni's.
   unset PGHOST PGHOSTADDR PGPORT PGUSER PGPASSWORD PGDATABASE PGSERVICE PGSSLMODE PGOPTIONS
@@ -218,6 +225,15 @@ single() {
   await_turn "$@"
   add_line "$PGDATA/postgresql.conf" "include_if_exists = '$home/archive.conf'"
   has pgbackrest || export FLOE_ARCHIVE=
+  exec "$@"
+}
+
+# The first start without failover. The slots of the former standbys would keep the log until the disk is full.
+leave() {
+  [ ! -e "$PGDATA/standby.signal" ] ||
+    fail 'this copy was a standby, and may lack commits; deploy with failover again, and remove failover while the database runs'
+  rm -rf "$PGDATA"/pg_replslot/member_[0-9]
+  rm -f "$PGDATA/floe-member"
   exec "$@"
 }
 
@@ -302,7 +318,7 @@ archive() {
 }
 
 case $action in
-  member | single | recover | archive) "$action" "$@" ;;
+  member | single | leave | recover | archive) "$action" "$@" ;;
   base-backup) online --type="$1" backup ;;
   drop) offline --stanza="$1" stop && offline --stanza="$1" --force stanza-delete ;;
 esac

@@ -42,6 +42,7 @@ fn one_deploy_converts_a_database_and_another_takes_that_back() {
         shop.sh("floe deploy").ok();
         shop.await_writes(&[0, 1, 2]);
         shop.verify();
+        assert_eq!(shop.sql("", "SELECT slot_name FROM pg_replication_slots"), "");
     });
 }
 
