@@ -137,5 +137,6 @@ pub(super) fn range(archive: &ArchiveStatus) -> String {
     if archive.from.is_never() {
         return "not before the first base backup has ended".to_owned();
     }
-    format!("{} to {}", output::timestamp(archive.from.0), output::timestamp(archive.until.0))
+    // The end is checked less often than a first base backup is noticed.
+    format!("{} to {}", output::timestamp(archive.from.0), output::timestamp(archive.until.max(archive.from).0))
 }

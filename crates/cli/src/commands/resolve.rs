@@ -7,7 +7,7 @@ use floe_api::{
     types::{AllocationListStub, JobListStub, NodeListStub},
 };
 use floe_model::role::MemberRole;
-use floe_model::{Nanos, ids::DEFAULT_NAMESPACE};
+use floe_model::{AllocClientStatus, Nanos, ids::DEFAULT_NAMESPACE};
 
 /// Maximum number of candidates listed in an error.
 const MAX_CANDIDATES: usize = 10;
@@ -117,9 +117,14 @@ pub(super) async fn newest_alloc(client: &ApiClient, job: &str, task: Option<&st
         allocs = client.job_allocations(&latest_run(client, job).await?, 0, Nanos::ZERO).await?.value;
     }
     let has_task = |alloc: &AllocationListStub| task.is_some_and(|task| alloc.task_states.contains_key(task));
-    let is_primary = |alloc: &AllocationListStub| MemberRole::of(&alloc.checks) == Some(MemberRole::Primary);
-    let newest =
-        allocs.into_iter().max_by_key(|alloc| (has_task(alloc), super::monitor::is_running(alloc), is_primary(alloc), alloc.create_index));
+    // On a dead node, a former primary's checks stay as they were. Its successor is reachable, or else has changed later.
+    let as_primary = |alloc: &AllocationListStub| {
+        let is_primary = MemberRole::of(&alloc.checks) == Some(MemberRole::Primary);
+        (is_primary && alloc.client_status == AllocClientStatus::Running).then_some(alloc.modify_index)
+    };
+    let is_reachable = |alloc: &AllocationListStub| !matches!(alloc.client_status, AllocClientStatus::Unknown | AllocClientStatus::Lost);
+    let runs = |alloc: &AllocationListStub| super::monitor::is_running(alloc).then(|| is_reachable(alloc));
+    let newest = allocs.into_iter().max_by_key(|alloc| (has_task(alloc), runs(alloc), as_primary(alloc), alloc.create_index));
     newest.with_context(|| format!("job {job:?} has no allocation"))
 }
 

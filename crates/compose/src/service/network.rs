@@ -11,6 +11,8 @@ use crate::{
 use floe_model::container::compose::LOOPBACK_NETWORK;
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
+/// Where a service with `x-floe.failover` listens, unless it names a port.
+const POSTGRES_PORT: u16 = 5432;
 /// The most ports that one service may publish.
 const MAX_PORTS: usize = 256;
 
@@ -59,6 +61,7 @@ impl Service<'_> {
                 exposed.extend(ports()?);
             }
         }
+        targets.extend((self.outline.has_failover && targets.is_empty()).then_some(POSTGRES_PORT));
         targets.extend(self.image_details().into_iter().flat_map(|image| &image.ports));
         self.hosts()?;
         let on_bridge = |block: Block| if is_bridged { block.with("address_mode", string("alloc")) } else { block };

@@ -48,7 +48,8 @@ pub(super) async fn offer(client: &ApiClient, node: &Node) {
     let (claims, allocs) = tokio::try_join!(claims(client, node), client.node_allocations(node.id.as_str())).unwrap_or_default();
     let is_of_project =
         |claim: &VolumeClaim| allocs.iter().any(|alloc| alloc.job_key() == claim.job_key() && super::pinned::project_of(alloc).is_some());
-    let (of_projects, claims): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_of_project);
+    let is_of_member = |claim: &VolumeClaim| allocs.iter().any(|alloc| alloc.id == claim.alloc_id && super::pinned::is_member(alloc));
+    let (of_projects, claims): (Vec<_>, Vec<_>) = claims.into_iter().filter(|claim| !is_of_member(claim)).partition(is_of_project);
     if claims.is_empty() {
         return;
     }

@@ -26,6 +26,11 @@ pub(super) fn project_of(alloc: &Allocation) -> Option<&str> {
     alloc.job.as_deref().filter(|job| group_of(alloc).is_some_and(is_compose) && pinned_node(job).is_some())?.app()
 }
 
+/// Whether other nodes have copies of the allocation's database, so that nothing needs to move.
+pub(super) fn is_member(alloc: &Allocation) -> bool {
+    group_of(alloc).is_some_and(|group| group.is_replicated_database())
+}
+
 /// Prints the pinned allocations, and returns them.
 pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation> {
     let mut projects = BTreeSet::new();
@@ -36,6 +41,13 @@ pub(super) async fn report(client: &ApiClient, node: &NodeId) -> Vec<Allocation>
         ));
     }
     for (alloc, volume, claim) in found.iter().filter(|(alloc, ..)| project_of(alloc).is_none()) {
+        if is_member(alloc) {
+            output::note(&format!(
+                "{} is a member of a database. It stops once the others are ready, and starts again when the node is eligible.",
+                alloc.name
+            ));
+            continue;
+        }
         output::warning(&format!(
             "{} ({}) cannot move: its data is in {volume} on this node. It runs until the drain's deadline, if there is one, and starts again \
              when the node is eligible. Use -force to stop it now, or `floe volume claim delete{REGION} -namespace {} {}` to move it without its data",

@@ -3,7 +3,6 @@ x-floe:
 services:
   db:
     image: postgres-with-patroni
-    expose: [5432]
     volumes: ["data:/var/lib/postgresql/data"]
     x-floe:
       failover: postgres

@@ -40,6 +40,10 @@ fn cause(shop: &Shop<'_>, fault: Fault, victim: usize, at_least: Duration) {
         Fault::PowerCut => {
             machines.power_off(victim, &[]);
             last();
+            eventually("exec reaches the living primary", || {
+                let outcome = shop.sh_on(others[0], "floe exec -job db psql -U shop -Atc 'SELECT pg_is_in_recovery()' </dev/null");
+                (outcome.stdout == "f\n").then_some(())
+            });
             machines.boot(victim);
         }
         Fault::Partition => {
