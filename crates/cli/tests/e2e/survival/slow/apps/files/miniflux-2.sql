@@ -1,0 +1,1 @@
+ALTER TABLE categories ADD COLUMN IF NOT EXISTS votes integer NOT NULL DEFAULT 7;
