@@ -207,3 +207,19 @@ fn a_split_volume_is_a_problem_whose_repair_lasts() {
     w.process_due_evals();
     assert_eq!((nodes(&w, &["worker"]), problems(&w)), ("n1".to_owned(), vec![]));
 }
+
+#[test]
+fn a_volume_for_the_tasks_user_needs_cluster_version_17() {
+    let since = |job| {
+        let registration =
+            floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
+        floe_state::Command::RegisterJob(registration).since()
+    };
+    let plain = writer("web", 1, 100, &["uploads"]);
+    let (mut chowned, mut of_package) = (plain.clone(), plain.clone());
+    let mount = json!([{ "type": "volume", "source": "uploads", "target": "/up", "volume_options": { "chown": true } }]);
+    chowned.task_groups[0].tasks[0].config.insert("mount".to_owned(), serde_json::from_value(mount).unwrap());
+    of_package.task_groups[0].tasks[0].driver = "nix".to_owned();
+    assert!(since(plain) < 17);
+    assert_eq!((since(chowned), since(of_package)), (17, 17));
+}
