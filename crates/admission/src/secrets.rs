@@ -2,6 +2,7 @@
 //! again, including what only they can know: computed paths and Vault's contents.
 
 use crate::{
+    backups::database_volumes,
     keys::{covers, delimited_templates},
     request::{Cluster, MAX_WARNINGS, VariableAccess},
 };
@@ -183,7 +184,7 @@ fn has_database_server(group: &TaskGroup) -> bool {
     let is_named_like_one = |task: &Task| PASSWORDS.iter().any(|name| task.env.contains_key(*name)) && !is_client(task);
     preset.is_some_and(|kind| kind != Database::Sqlite)
         || group.is_replicated_database()
-        || !crate::database_volumes(group).is_empty()
+        || !database_volumes(group).is_empty()
         || group.tasks.iter().any(is_named_like_one)
 }
 

@@ -9,10 +9,11 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 
-const LIBRARY: [(&str, &str); 3] = [
+const LIBRARY: [(&str, &str); 4] = [
     ("app.nix", include_str!("../../../nix/lib/jobs/app.nix")),
     ("app-keys.nix", include_str!("../../../nix/lib/jobs/app-keys.nix")),
     ("app-v1.nix", include_str!("../../../nix/lib/jobs/app-v1.nix")),
+    ("app-v1-exec.nix", include_str!("../../../nix/lib/jobs/app-v1-exec.nix")),
 ];
 
 /// A file in the long form, or why there is none.

@@ -51,7 +51,7 @@ let
     isName = isLabel;
   };
 
-  memory = value "a number of MiB, such as 512" (n: isInt n && n >= 10 && n <= 16777216);
+  memory = value "a number of MiB from 10, such as 512" (n: isInt n && n >= 10 && n <= 16777216);
   count = number 0 1000;
   env = variables scalar;
   command = value "a shell command, or a list of a program and its arguments" (
@@ -148,8 +148,8 @@ let
         };
       };
       volumes = labels (
-        value "an absolute path without a final slash, such as \"/app/media\"" (
-          v: matches "(/[^/]+)+" v && !matches ".*/\\.\\.?(/.*)?" v
+        value "an absolute path without a colon or a final slash, such as \"/app/media\"" (
+          v: matches "(/[^/:]+)+" v && !matches ".*/\\.\\.?(/.*)?" v
         )
       );
     };

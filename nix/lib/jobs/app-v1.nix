@@ -105,11 +105,24 @@ let
       generate = [ "ADMIN_PASSWORD" ];
     };
   };
-  # A new password for the app restarts no database, and a load still gets it.
   withPassword = destination: data: {
     inherit destination;
     change_mode = "noop";
     data = "{{ with nomadVar \"${variable}\" }}${data}{{ end }}";
+  };
+  # The official images create accounts only on an empty volume. This script runs at each start and for each new password, so it also
+  # completes an interrupted first start, and repairs the password that a restore has brought back.
+  applying = script: {
+    change_mode = "script";
+    change_script = {
+      command = "sh";
+      args = [
+        "-ec"
+        script
+      ];
+      timeout = "1h";
+      run_on_first_render = true;
+    };
   };
   databaseOf =
     name: port: own: group: task:
@@ -171,6 +184,30 @@ let
         fi
         exec postgres -h 0.0.0.0 -k /tmp "$@"
       '';
+      accounts = ''
+        SET log_statement = 'none';
+        SET log_min_error_statement = 'panic';
+        SELECT 'CREATE ROLE app LOGIN' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'app') \gexec
+        ALTER ROLE app PASSWORD '{{ .DB_PASSWORD.Value | replaceAll "'" "'''" }}';
+        SELECT 'CREATE DATABASE app OWNER app' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = 'app') \gexec
+      '';
+      # The entrypoint's own first server has no TCP port. A standby gets the accounts from its primary.
+      setUp = ''
+        sql() { psql -U postgres -qAt -v ON_ERROR_STOP=1 "$@"; }
+        admit() {
+          [ "$(sql -c "SELECT count(*) FROM pg_roles WHERE rolname = 'app'")" = 0 ] || return 0
+          grep -q '^host all all all ' "$PGDATA/pg_hba.conf" || echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
+          sql -c 'SELECT pg_reload_conf()'
+        }
+        pg_isready --version
+        until pg_isready -q -h 127.0.0.1 &&
+          case $(sql -c 'SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_stat_wal_receiver)') in
+            'f|f') admit && sql -f /secrets/init/app.sql ;;
+            't|t') ;;
+            *) false ;;
+          esac
+        do sleep 1; done
+      '';
       ofPackage = {
         command = "bash";
         args = [
@@ -206,18 +243,26 @@ let
             PGDATA = "/data/postgres";
             PGHOST = "/tmp";
           };
-          template = [
-            (withPassword "secrets/init/app.sql" (
-              "CREATE ROLE app LOGIN PASSWORD '{{ .DB_PASSWORD.Value | replaceAll \"'\" \"''\" }}';\n"
-              + "CREATE DATABASE app OWNER app;\n"
-            ))
-          ];
+          template = [ (withPassword "secrets/init/app.sql" accounts // applying setUp) ];
         }
       );
 
   mariadb =
     let
       own = app.mariadb;
+      accounts = ''
+        SET sql_mode = 'NO_BACKSLASH_ESCAPES';
+        CREATE DATABASE IF NOT EXISTS app;
+        GRANT ALL ON app.* TO app IDENTIFIED BY '{{ .DB_PASSWORD.Value | replaceAll "'" "'''" }}';
+      '';
+      # After an interrupted first start, root has no password yet.
+      setUp = ''
+        mariadb-admin --version
+        until mariadb-admin ping -h 127.0.0.1 >/dev/null 2>&1; do sleep 1; done
+        export MYSQL_PWD="$MARIADB_ROOT_PASSWORD"
+        mariadb -u root -e 'DO 0' || MYSQL_PWD= mariadb -u root -e "ALTER USER root@localhost IDENTIFIED BY '$MYSQL_PWD'"
+        mariadb -u root </secrets/app.sql
+      '';
     in
     databaseOf "mariadb" 3306 own { } (
       taskOf (imageOr "mariadb" own) [ ] {
@@ -231,7 +276,10 @@ let
           MARIADB_PASSWORD_FILE = "/secrets/password";
           MARIADB_ROOT_PASSWORD = "\${secret.admin.ADMIN_PASSWORD}";
         };
-        template = [ (withPassword "secrets/password" "{{ .DB_PASSWORD }}") ];
+        template = [
+          (withPassword "secrets/password" "{{ .DB_PASSWORD }}")
+          (withPassword "secrets/app.sql" accounts // applying setUp)
+        ];
       }
     );
 
@@ -337,8 +385,6 @@ let
     ];
   variablesOf = key: own: builtins.foldl' (all: layer: all // layer) { } (envLayers key own);
 
-  # A shell that only waits for its one command would keep the stop signal from it.
-  isSimple = line: builtins.match "[[:space:]]*[^=[:space:]]+([[:blank:]][^;&|\n]*)?\n?" line != null;
   commandOf =
     command:
     if isList command then
@@ -351,12 +397,7 @@ let
         command = "sh";
         args = [
           "-c"
-          (
-            if isSimple command && builtins.match "[[:space:]]*exec[[:space:]].*" command == null then
-              "exec ${command}"
-            else
-              command
-          )
+          (import ./app-v1-exec.nix command)
         ];
       };
   processOf =

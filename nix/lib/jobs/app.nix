@@ -79,6 +79,10 @@ let
           "volumes"
           name
         ] "the volume of a database has this name: choose another"
+        ++ errorIf (builtins.match "/(alloc|local|secrets)" app.volumes.${name} != null) [
+          "volumes"
+          name
+        ] "each task has a directory of floe's there: choose another path"
         ++ concatMap (
           other:
           errorIf (other < name && app.volumes.${other} == app.volumes.${name}) [
@@ -110,16 +114,24 @@ let
           "postgres"
           key
         ] "this needs ${program}, which the official image lacks: add image, build or package to postgres";
+      isEarlier = one: other: builtins.compareVersions (toString one) (toString other) < 0;
+      fixed =
+        name:
+        errorIf (postgres ? settings.${name}) [
+          "postgres"
+          "settings"
+          name
+        ] "the app's variables and floe's checks depend on the default: remove it";
       ofServer =
         key:
         let
           own = app.${key};
         in
         oneSource [ key ] own
-        ++ errorIf (own ? upgrade_from && toString own.upgrade_from == toString own.version) [
+        ++ errorIf (own ? upgrade_from && !isEarlier own.upgrade_from own.version) [
           key
           "upgrade_from"
-        ] "it is the present version: name the earlier one"
+        ] "it is not below the present version: name the earlier one"
         ++ errorIf (own ? upgrade_from && !(app.backup or true)) [
           key
           "upgrade_from"
@@ -129,6 +141,10 @@ let
       "mariadb"
     ] "an app has one database: remove postgres or mariadb"
     ++ concatMap ofServer (serversOf app)
+    ++ concatMap fixed [
+      "listen_addresses"
+      "port"
+    ]
     ++ needs "count" (postgres.count or 1 > 1) "Patroni"
     ++ needs "archive" (postgres.archive or false) "pgBackRest"
     ++ errorIf (postgres.archive or false && !(app.backup or true)) [

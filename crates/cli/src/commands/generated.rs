@@ -1,6 +1,6 @@
 //! Creates the keys that `secret` blocks list in `generate`. A key that exists is never changed.
 
-use super::{job::job_client, source::Source};
+use super::source::{Source, job_client};
 use crate::output;
 use anyhow::{Context, bail, ensure};
 use floe_api::{ApiClient, ApiError, route::endpoint, types::Variable};
@@ -183,5 +183,5 @@ fn unset_advice(key: &VariableKey, names: &[&String], stage: Option<&str>) -> Op
 fn random_value() -> anyhow::Result<String> {
     let mut bytes = [0; VALUE_BYTES];
     getrandom::fill(&mut bytes).context("generate random numbers")?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes))
 }

@@ -4,17 +4,28 @@ mod region;
 mod submit;
 mod unchanged;
 
-pub(super) use region::{ensure_same_region, job_client, warn_of_own_region};
+pub(super) use region::{ensure_same_region, warn_of_own_region};
 pub(super) use submit::{message_prefix, submit_all};
 pub(super) use unchanged::image_hints;
 
-use super::{batch_outcome, block_on, build::Transfer, client, connect::namespace_column, monitor, reasons, resolve, source};
+use super::{
+    batch_outcome, block_on,
+    build::Transfer,
+    client,
+    connect::namespace_column,
+    monitor, reasons, resolve,
+    source::{self, job_client},
+};
 use crate::{
     args::{Global, JobFileArgs, JobInspectArgs, JobRunArgs, JobStatusArgs, JobStopArgs},
     output::{self, Layout, Progress, Text, View, either, floe_only, maybe, nomad_only, optional, pairs, row, table, when},
 };
 use anyhow::bail;
-use floe_api::{ApiClient, ApiError, Rows, types::AllocationListStub};
+use floe_api::{
+    ApiClient, ApiError, Rows,
+    route::endpoint,
+    types::{AllocationListStub, JobValidateRequest},
+};
 use floe_model::{Deployment, EvalStatus, Evaluation, Job, job::JobSummary, phrase::Phrase};
 use std::process::ExitCode;
 
@@ -27,6 +38,7 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
         let global = &super::connect::for_app(global, source::common_app(&sources)?.as_deref())?;
         let client = client(global)?;
         return block_on(async {
+            super::short_form::require_app(&client, &sources).await?;
             if let Some(first) = sources.first() {
                 super::scope::before_run(global, &job_client(&client, &first.job), &sources, &args.file.file).await?;
             }
@@ -62,8 +74,10 @@ async fn validate_all(client: ApiClient, sources: Vec<source::Source>) -> anyhow
         let target = job_client(&client, &source.job);
         let mut job = source.resolved_job(&target, Transfer::Skip).await?;
         // Prefer the server's validation, because it may run another version. Without a reachable agent, validate locally.
-        let (warnings, error) = match client.validate_job(job.clone()).await {
-            Ok(response) => (response.warnings, response.error),
+        let request = JobValidateRequest { job: Some(job.clone()), ..JobValidateRequest::default() };
+        let query = Vec::from_iter(source.app.clone().map(|app| ("app", app)));
+        let (warnings, error) = match client.call(endpoint::ValidateJob, &query, &request).await {
+            Ok(response) => (response.value.warnings, response.value.error),
             Err(ApiError::Unreachable { .. }) => {
                 is_local = true;
                 match floe_admission::validate(&mut job, &[]) {

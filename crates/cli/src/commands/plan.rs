@@ -4,9 +4,9 @@ use super::{
     block_on,
     build::Transfer,
     client,
-    job::{job_client, message_prefix},
+    job::message_prefix,
     reasons,
-    source::{self, Source},
+    source::{self, Source, job_client},
 };
 use crate::{
     args::{Global, JobPlanArgs},

@@ -1,6 +1,10 @@
 //! Sets up the namespace of a named app or a stage, once the servers have no objection to its jobs.
 
-use super::{generated::Secrets, job::job_client, origin, source::Source};
+use super::{
+    generated::Secrets,
+    origin,
+    source::{Source, job_client},
+};
 use crate::{
     args::{Global, app::ConsentArgs},
     compat, output,

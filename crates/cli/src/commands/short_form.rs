@@ -3,7 +3,7 @@
 use super::source::{self, Source};
 use crate::{args::convert::ConvertArgs, output};
 use anyhow::{Context, anyhow, ensure};
-use floe_api::releases::ReleaseResponse;
+use floe_api::{ApiClient, releases::ReleaseResponse};
 use floe_jobspec::Origin;
 use floe_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff};
 use std::{path::Path, process::ExitCode};
@@ -56,6 +56,20 @@ pub(super) fn validate(sources: &[Source]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Fails if `floe job run` would start a task that may not read its secrets: only a release makes a job part of an app.
+pub(super) async fn require_app(client: &ApiClient, sources: &[Source]) -> anyhow::Result<()> {
+    for Source { job, .. } in sources.iter().filter(|source| source.directives.origin.is_some()) {
+        let Some(app) = job.named_apps().next() else { continue };
+        let stored = match source::job_client(client, job).job(job.id.as_str()).await {
+            Err(error) if error.is_not_found() => None,
+            read => Some(read?),
+        };
+        let is_part = stored.is_some_and(|stored| stored.app() == Some(app));
+        ensure!(is_part, "job {:?} needs the secrets of the app {app:?}, and is not yet part of it: run floe deploy", job.id.as_str());
+    }
+    Ok(())
+}
+
 /// Rewrites a release's warnings and diffs.
 pub(super) fn rename_plans(planned: &mut ReleaseResponse, sources: &[Source]) {
     planned.warnings.iter_mut().for_each(|warning| *warning = rename(warning, sources));
@@ -104,6 +118,10 @@ fn key_of(path: &str, origin: &Origin) -> Option<String> {
         return Some(origin.env.get(name).cloned().unwrap_or_else(|| format!("the variable {name}")));
     }
     let (_, key) = KEYS.iter().find(|(field, _)| path.starts_with(field))?;
+    // A database has a port and checks too, but no key for them.
+    if ["port", "check"].contains(key) && origin.key != "app.web" {
+        return None;
+    }
     Some(match origin.keys.get(*key) {
         Some(own) => own.clone(),
         None if *key == "backup" => "app.backup".to_owned(),

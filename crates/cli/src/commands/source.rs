@@ -58,6 +58,16 @@ pub(super) fn own_region(job: &Job) -> Option<&str> {
     Some(job.region.as_str()).filter(|name| job.multiregion.is_none() && !["", floe_model::ids::DEFAULT_REGION].contains(name))
 }
 
+/// A client for the region and namespace that `job` is submitted to. The job's own override those of the flags.
+pub(super) fn job_client(client: &ApiClient, job: &Job) -> ApiClient {
+    let client = client.in_namespace(job.namespace.as_str());
+    client.narrow_namespace(floe_model::ids::DEFAULT_NAMESPACE);
+    match own_region(job) {
+        Some(region) => client.in_region(Some(region.to_owned())),
+        None => client,
+    }
+}
+
 /// A file's jobs; `None` if it is invalid, or needs Nix or variables.
 pub(super) fn plain_jobs(path: &Path) -> anyhow::Result<Option<Vec<Job>>> {
     let parsed = SourceFile::read(path, false, &Default::default())?.with_input(floe_jobspec::parse_jobs)?;

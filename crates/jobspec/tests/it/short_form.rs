@@ -62,7 +62,11 @@ fn a_mistake_is_named_by_its_key_and_line() {
         ("postgres = { version = 17; count = 3; };", "app.postgres.count: this needs Patroni"),
         ("postgres = { version = 17; count = 2; };", "app.postgres.count: expected 1, or 3 to 7"),
         ("postgres = { version = 17; archive = true; };", "app.postgres.archive: this needs pgBackRest"),
-        ("postgres = { version = 17; upgrade_from = 17; };", "app.postgres.upgrade_from: it is the present version"),
+        ("postgres = { version = 17; upgrade_from = 17; };", "app.postgres.upgrade_from: it is not below"),
+        ("mariadb = { version = \"11.4\"; upgrade_from = \"11.10\"; };", "app.mariadb.upgrade_from: it is not below"),
+        ("postgres = { version = 17; settings.port = 5433; };", "app.postgres.settings.port: the app's variables"),
+        ("web.port = 80; volumes.a = \"/a:ro\";", "app.volumes.a: expected an absolute path"),
+        ("web.port = 80; volumes.a = \"/local\";", "app.volumes.a: each task has a directory"),
         ("postgres = 17; mariadb = 11;", "app.mariadb: an app has one database"),
         ("volumes.a = \"/a\";", "app.volumes: volumes need web or a worker"),
         ("volumes.a = \"a\";", "app.volumes.a: expected an absolute path"),
@@ -81,6 +85,37 @@ fn a_mistake_is_named_by_its_key_and_line() {
         [("name = \"a\"; web.port = 1;", "build, image or package is missing"), ("name = \"a\"; image = \"a\";", "it runs nothing")]
     {
         assert!(read(&format!("{{ app = {{ {app} }}; }}")).unwrap_err().to_string().contains(expected), "{app}");
+    }
+}
+
+/// `^` marks where `exec` belongs.
+#[test]
+fn the_last_command_of_a_line_takes_the_place_of_the_shell() {
+    for marked in [
+        "^serve -p $PORT",
+        "^serve 2>&1 >log",
+        "cd app && ^serve",
+        "check || ^serve",
+        "A=1 B='x y' ^serve a=b",
+        "prepare; A=$(nproc) ^serve ${B:-a;b};",
+        "prepare\n  ^serve \\\n  -v\n",
+        "worker &\n^serve",
+        r#"^python3 -c 'print(1); run()' "ä && \"b" a#b"#,
+        "exec serve",
+        "serve | logger",
+        "serve &",
+        "a & wait",
+        "serve; exit 0",
+        "while true; do work; done",
+        "(serve)",
+        "f() { serve; }; f",
+        "trap clean EXIT; serve",
+        "cat <<END\ntext\nEND",
+        "# it's late\nserve 'a;b'",
+    ] {
+        let command = Json::from(marked.replace('^', "")).to_string().replace("${", "\\${");
+        let file = read(&format!("{{ app = {{ name = \"a\"; image = \"a:1\"; workers.w = {command}; }}; }}")).unwrap();
+        assert_eq!(file.long_form.unwrap()["job"]["w"]["group"]["w"]["task"]["w"]["config"]["args"][1], marked.replace('^', "exec "));
     }
 }
 

@@ -188,6 +188,7 @@ pub(super) fn validate(ctx: &Ctx) -> Result<Reply, Failure> {
     let mut job = decoded.value.job.ok_or_else(|| Failure::bad("Job must be specified"))?;
     let mut response = JobValidateResponse { driver_config_validated: true, ..JobValidateResponse::default() };
     floe_admission::clear_unstated(&mut job);
+    let ctx = Ctx { app: ctx.query.get("app").map(str::to_owned), ..ctx.clone() };
     match ctx.validate_job(&mut job, &decoded.unknown)? {
         Ok(warnings) => response.warnings = warnings.join("\n"),
         Err(rejection) => {

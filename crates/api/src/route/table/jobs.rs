@@ -17,9 +17,9 @@ routes! {
     ParseJob: Put "/v1/jobs/parse", Namespace(Cap::ParseJob), Server,
         types::JobsParseRequest => model::Job, [max_body(crate::MAX_JOB_BODY_BYTES)], jobs::parse();
 
-    /// Validate a job without registering it.
+    /// Validate a job without registering it. `app` names the app that would release it, whose variable it may then read.
     ValidateJob: Put "/v1/validate/job", Namespace(Cap::ParseJob), Server,
-        types::JobValidateRequest => types::JobValidateResponse, [max_body(crate::MAX_JOB_BODY_BYTES)], jobs::validate();
+        types::JobValidateRequest => types::JobValidateResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("app")], jobs::validate();
 
     /// Read a job. `waiting` prefers a version that a release has yet to register, whose `JobModifyIndex` is 0.
     Job(id): Get "/v1/job/{id*}", Namespace(Cap::ReadJob), Server,

@@ -52,7 +52,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         all.iter().map(|source| source.job.id.clone()).filter(|id| !args.jobs.is_empty() && !args.jobs.contains(&id.to_string()));
     let left_out: Vec<_> = left_out.collect();
     let mut sources = source::select(all, &args.jobs)?;
-    let targets = sources.iter().map(|source| super::release::target(global, &job::job_client(&client, &source.job)));
+    let targets = sources.iter().map(|source| super::release::target(global, &source::job_client(&client, &source.job)));
     for named in targets.collect::<anyhow::Result<BTreeSet<_>>>()?.into_iter().filter(|named| *named != target) {
         crate::output::line(format!("The file names its own target: {named}"));
     }
@@ -62,16 +62,16 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
         let secrets = Secrets::of(&client, &sources).moved_from(args.from.clone().filter(|_| global.stage.is_none()));
         secrets.check(global.stage.as_deref(), args.dry_run).await?;
         let request = |sources: &[_]| release::request(sources, left_out.clone(), &file.file, args);
-        let own_client = sources.first().map_or_else(|| client.clone(), |first| job::job_client(&client, &first.job));
+        let own_client = sources.first().map_or_else(|| client.clone(), |first| source::job_client(&client, &first.job));
         let missing = scope::name_missing_variables(global, &own_client, &request(&sources), &query, &secrets).await;
         for source in &mut sources {
-            dockerfiles.build(&job::job_client(&client, &source.job), &mut source.job, args.pull).await?;
+            dockerfiles.build(&source::job_client(&client, &source.job), &mut source.job, args.pull).await?;
         }
         if !sources.is_empty() && (global.stage.is_some() || global.named_app.is_some()) {
             scope::prepare(global, &own_client, &request(&sources), &query, args.dry_run).await?;
         }
         for source in &mut sources {
-            let client = job::job_client(&client, &source.job);
+            let client = source::job_client(&client, &source.job);
             attach_uploads(&client, &mut source.job, &store, if args.dry_run { Transfer::Skip } else { Transfer::Send }).await?;
             if !args.dry_run {
                 dockerfiles.send(&client, &source.job).await?;

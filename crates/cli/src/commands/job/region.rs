@@ -3,17 +3,7 @@
 use crate::commands::source::own_region;
 use anyhow::{Context, ensure};
 use floe_api::{ApiClient, route::endpoint};
-use floe_model::{Job, ids};
-
-/// A client for the region and namespace that `job` is submitted to. The job's own override those of the flags.
-pub(crate) fn job_client(client: &ApiClient, job: &Job) -> ApiClient {
-    let client = client.in_namespace(job.namespace.as_str());
-    client.narrow_namespace(ids::DEFAULT_NAMESPACE);
-    match own_region(job) {
-        Some(region) => client.in_region(Some(region.to_owned())),
-        None => client,
-    }
-}
+use floe_model::Job;
 
 /// Warns if the job's region overrides that of the flags.
 pub(crate) fn warn_of_own_region(client: &ApiClient, job: &Job) {

@@ -101,7 +101,7 @@ pub(super) async fn import(client: &ApiClient, volume: &VolumeSelector, path: &P
 /// Warns of what would keep the backups of jobs that run from holding their data. That is advice, and so changes no exit code.
 pub(in crate::commands) async fn probe_backups(client: &ApiClient, jobs: impl IntoIterator<Item = &Job>) {
     let probe = async |job: &Job| {
-        let client = crate::commands::job::job_client(client, job);
+        let client = crate::commands::source::job_client(client, job);
         match client.call(endpoint::ProbeBackups, &[("job", job.id.to_string())], &()).await {
             Ok(probe) => probe.value.warnings,
             Err(error) if error.is_unknown_route() => Vec::new(),

@@ -51,6 +51,9 @@ fn a_deploy_generates_secrets_once_and_never_beside_a_database() {
         );
         assert_contains(&planned.ok(), &["A deploy generates DB_PASSWORD, KEY in nomad/apps/shop"]);
         floe("deploy").fails(1, &["the app needs a value for TOKEN"]);
+        floe("job run jobs.nix").fails(1, &["is not yet part of it: run floe deploy"]);
+        let validated = floe("job validate jobs.nix");
+        assert!(!validated.stderr.contains("may not read"), "{validated:#?}");
         assert_eq!(project.agent.api().get("/v1/vars?namespace=*"), json!([]));
         eventually("the key is stored", || floe("var set nomad/apps/shop TOKEN=t").code.filter(|code| *code == 0));
 
