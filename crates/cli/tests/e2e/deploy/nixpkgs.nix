@@ -40,6 +40,27 @@
             chmod +x $out/bin/${name}
           '';
 
+        bash = writeShellScriptBin "bash" ''exec ${busybox}/bin/sh "$@"'';
+        coreutils = build "coreutils" { } ''
+          mkdir -p $out/bin
+          for tool in $(busybox --list); do ln -s ${busybox}/bin/busybox $out/bin/$tool; done
+        '';
+        gnugrep = coreutils;
+        gnused = coreutils;
+        cacert = build "cacert" { } "install -D /dev/null $out/etc/ssl/certs/ca-bundle.crt";
+
+        # Debian's programs, from an image of the database tests, with their libraries in the store.
+        postgresql = build "postgresql" { } ''
+          mkdir -p $out/bin
+          tar -xOf /var/cache/floe-stack/db-postgres17.tar layer.tar | tar -x -C $out ./usr/lib ./usr/share/postgresql
+          libraries=$(echo $out/usr/lib/*-linux-gnu)
+          for program in $out/usr/lib/postgresql/17/bin/*; do
+            patchelf --force-rpath --set-rpath $libraries $program 2>/dev/null || continue
+            patchelf --set-interpreter $libraries/ld-linux* $program
+            ln -s $program $out/bin
+          done
+        '';
+
         # An archive like those of dockerTools, and a script that prints it.
         image = build "tools.tar" { } ''
           tar -C ${busybox} -cf layer.tar bin

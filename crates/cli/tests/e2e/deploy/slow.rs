@@ -1,6 +1,7 @@
 //! Follows docs/guide/deploy.md with real Nix, sshd and Caddy.
 
 mod django;
+mod packages;
 
 use super::workstation::{REPOSITORY, Workstation, nix_programs};
 use crate::{
