@@ -358,7 +358,7 @@ impl<'a> Monitor<'a> {
                     event::TERMINATED if task_event.exit_code == 0 && task_event.signal == 0 && task_event.time < stopped_at => {
                         (true, format!("ended: task {task:?} of {id}, successfully"))
                     }
-                    event::DRIVER | event::DOWNLOADING_ARTIFACTS | event::FETCHED => {
+                    event::DRIVER | event::DOWNLOADING_ARTIFACTS | event::FETCHED | event::HOOK_MESSAGE => {
                         (true, format!("{} (task {task:?} of {id})", task_event.display_message))
                     }
                     kind => (false, format!("{kind}: {} (task {task:?} of {id})", task_event.display_message)),

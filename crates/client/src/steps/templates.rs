@@ -35,6 +35,9 @@ impl Step for Templates {
             if !launch.draft.task.templates.is_empty() {
                 let mut watcher = self.watcher(launch);
                 watcher.record = watcher.renderer.remove_lost_entries(watcher.record);
+                if super::database::is_database(launch) {
+                    watcher.repeat_first_render_scripts();
+                }
                 let policy = FilePolicy::for_task(&launch.alloc, &watcher.task, launch.is_restart);
                 launch.draft.env = watcher.render_for_start(policy).await?.env;
                 launch.background.push(Box::pin(watcher.watch()));

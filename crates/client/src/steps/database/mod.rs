@@ -39,7 +39,7 @@ pub(super) struct Database {
     pub(super) alloc: OnceLock<watch::Sender<Arc<Allocation>>>,
 }
 
-fn is_database(launch: &Launch) -> bool {
+pub(super) fn is_database(launch: &Launch) -> bool {
     group_of(&launch.alloc).and_then(|group| group.database_task()).is_some_and(|task| task.name == launch.draft.task.name)
 }
 

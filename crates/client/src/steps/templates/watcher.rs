@@ -204,6 +204,13 @@ impl Watcher {
         }
     }
 
+    /// For a database with failover or an archive: a restore replaces its data under the same files, and undoes what the scripts did.
+    pub(super) fn repeat_first_render_scripts(&mut self) {
+        for template in &self.renderer.templates {
+            self.record.remove(&script_ran_key(template));
+        }
+    }
+
     /// Runs the scripts that are configured to also run after the first render. The record notes that they ran, so neither a task restart
     /// that keeps the files nor a restarted agent runs them again.
     async fn run_first_render_scripts(&mut self) {

@@ -87,6 +87,30 @@ fn the_database_goes_back_to_a_dump_and_to_a_time() {
 }
 
 #[test]
+fn an_app_in_the_short_form_keeps_its_password_through_a_restore() {
+    const APP: &str = r#"let image = "docker-archive:/var/cache/floe-stack/db-patroni17.tar"; in {
+      app = { inherit image; name = "shop"; postgres = { inherit image; version = 17; count = 3; archive = true; }; workers.w = "sleep 1d"; };
+      job.w.update.min_healthy_time = "1s";
+    }"#;
+    on_machines(&[], |shop| {
+        let sql = |query: &str| {
+            let line = format!("floe exec -job w psql -qAtc '{query}' </dev/null");
+            eventually(query, || Some(shop.sh(&line)).filter(|outcome| outcome.code == Some(0))).ok()
+        };
+        shop.world.file("shop/jobs.nix", APP);
+        let output = shop.sh("floe deploy 2>&1").ok();
+        assert!(!output.contains('✗'), "{output}");
+        sql("CREATE TABLE t AS SELECT 1");
+        let time = restorable_time(shop);
+        shop.sh("floe var set nomad/apps/shop DB_PASSWORD=other").ok();
+        sql("DROP TABLE t");
+        shop.await_archive(time);
+        shop.sh(&format!("floe volume restore -yes -at {} postgres17", rfc3339(shop, time))).ok();
+        assert_eq!(sql("TABLE t"), "1\n");
+    });
+}
+
+#[test]
 fn an_upgrade_loads_the_dump_into_new_members() {
     on_machines(&[], |shop| {
         shop.declare(PLAIN, "postgres15", "db");
