@@ -195,7 +195,7 @@ builtins.mapAttrs (_: run) {
       silent = true;
     };
   list-of-apps-without-ingress = acme { } apps // {
-    says = ''shop.nix: job "web" in namespace shop: no host serves shop.example.com'';
+    says = ''job "web" in namespace shop: no host serves shop.example.com'';
   };
 
   with-ingress = correct { hosts.web-1.ingress = true; } site;

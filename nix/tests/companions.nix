@@ -43,6 +43,11 @@ let
   );
 
   # The sources are searched, and not a configuration, so that a module counts even if no test enables it.
+  # The list itself, and the paths inside an app's containers.
+  unsearched = [
+    "state-directories.nix"
+    "app-v1.nix"
+  ];
   sourcesIn =
     directory:
     builtins.concatLists (
@@ -51,7 +56,7 @@ let
         if kind == "directory" then
           sourcesIn (directory + "/${name}")
         else
-          lib.optional (name != "state-directories.nix") (builtins.readFile (directory + "/${name}"))
+          lib.optional (!builtins.elem name unsearched) (builtins.readFile (directory + "/${name}"))
       ) (builtins.readDir directory)
     );
   sources = builtins.concatMap sourcesIn [

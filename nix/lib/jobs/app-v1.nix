@@ -110,7 +110,7 @@ let
     change_mode = "noop";
     data = "{{ with nomadVar \"${variable}\" }}${data}{{ end }}";
   };
-  # The official images create accounts only on an empty volume. This script runs at each start and for each new password, so it also
+  # The official images create accounts only on an empty volume. This script runs in each new instance and for each new password, so it also
   # completes an interrupted first start, and repairs the password that a restore has brought back.
   applying = script: {
     change_mode = "script";

@@ -141,12 +141,17 @@ let
         (if isPlain then body ? app && !isJobsByName false body else top ? app)
         && !((evaluate { _module.check = false; }).options ? app);
       isShortForm = namesApp && short.isShortForm top.app;
+      appOptions = import ./app-options.nix {
+        inherit lib;
+        pkgs = args.pkgs or null;
+      };
+      withoutGeneratedJobs = evaluate {
+        imports = [ appOptions ];
+        _floe.app = lib.mkForce null;
+      };
       evaluated = evaluate (
         if isShortForm then
-          import ./app-options.nix {
-            inherit lib;
-            pkgs = args.pkgs or null;
-          }
+          appOptions
         else
           lib.optionalAttrs namesApp { options.app = lib.mkOption { type = lib.types.str; }; }
       );
@@ -166,8 +171,7 @@ let
       # For an app in the short form, the keys that each generated job comes from.
       origins = lib.optionalAttrs isShortForm (
         short.markChanged evaluated.config._floe.app.origins (
-          # The file's own jobs, without any that are generated.
-          attrNames (evaluate { _module.check = false; }).config.rendered
+          attrNames withoutGeneratedJobs.config.rendered
         )
       );
       # The file's unchecked value if it has the form `{ NAME = JOB; }`, and otherwise null.

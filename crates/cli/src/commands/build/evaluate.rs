@@ -24,6 +24,7 @@ const LIBRARY: &[(&str, &str)] = &[
     ("jobs/app-keys.nix", include_str!("../../../../../nix/lib/jobs/app-keys.nix")),
     ("jobs/app-options.nix", include_str!("../../../../../nix/lib/jobs/app-options.nix")),
     ("jobs/app-v1.nix", include_str!("../../../../../nix/lib/jobs/app-v1.nix")),
+    ("jobs/app-v1-exec.nix", include_str!("../../../../../nix/lib/jobs/app-v1-exec.nix")),
     ("jobs/default.nix", include_str!("../../../../../nix/lib/jobs/default.nix")),
     ("jobs/modular-service.nix", include_str!("../../../../../nix/lib/jobs/modular-service.nix")),
     ("jobs/options.nix", include_str!("../../../../../nix/lib/jobs/options.nix")),
