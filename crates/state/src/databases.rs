@@ -2,7 +2,7 @@
 
 use crate::{State, key_store::KeyStore};
 use floe_model::{
-    AllocId, Allocation, JobKey, NodeId,
+    AllocId, Allocation, Job, JobKey, NodeId, TaskGroup,
     host_volume::VolumeClaim,
     ids::alloc_index,
     managed_database::{ArchiveStatus, DatabaseKey, MemberReport, StoreWrite, member_index},
@@ -207,6 +207,17 @@ impl State {
                 && self.role_of(other).is_some_and(|role| role != MemberRole::Behind)
         };
         self.live_members(&job, &alloc.task_group).into_iter().filter(is_ready).count() + 1 >= count as usize
+    }
+
+    /// Whether the group is a replicated database whose present version has been rolled out, and takes writes. The loss of one member's
+    /// node must not hold up the deploys of the app that uses it.
+    pub fn has_working_majority(&self, job: &Job, group: &TaskGroup) -> bool {
+        if !group.is_replicated_database() || !job.stable {
+            return false;
+        }
+        let members = || self.current_allocs(job).filter(|alloc| alloc.task_group == group.name && !alloc.is_terminal());
+        let count = |role| members().filter(|member| self.role_of(member) == Some(role)).count();
+        count(MemberRole::Primary) == 1 && count(MemberRole::Standby) >= group.count() as usize / 2
     }
 
     /// Whether a drain or an update may stop an instance with a role now. Patroni's primary hands over first, and then is a standby.

@@ -110,6 +110,9 @@ impl State {
     }
 
     fn group_unmet_reason(&self, job: &Job, group: &TaskGroup, condition: Condition, any_version: bool) -> Option<String> {
+        if condition != Condition::Complete && self.has_working_majority(job, group) {
+            return None;
+        }
         let (mut total, mut reached, mut failed, mut timed_out) = (0, 0, 0, 0);
         let uses_current_outcomes = self.cluster_version() >= CURRENT_OUTCOMES;
         for alloc in self.allocs_of_job(&job.key()).filter(|a| a.task_group == group.name && a.next_allocation.is_empty()) {

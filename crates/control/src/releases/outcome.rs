@@ -15,6 +15,7 @@ use floe_model::{
         Release, ReleaseJob, ReleaseStatus,
         StepStatus::{self, Complete, Failed, Running, Unknown, Unplaced},
     },
+    role::MemberRole,
 };
 use floe_state::{State, releases::ReleaseStep};
 
@@ -141,6 +142,9 @@ impl Submitted<'_> {
             }
             return (Failed, reason);
         }
+        if active.is_none() && self.is_working_database() {
+            return (Complete, self.missing_members());
+        }
         let has_succeeded = deployment.is_some_and(|d| d.status == DeploymentStatus::Successful && d.modify_index > self.own.submit_index);
         // An unchanged batch job does not run again, so its earlier failure is not this release's.
         let should_run = |alloc: &Allocation| !alloc.is_server_terminal() && !self.job.job_type.is_batch();
@@ -164,6 +168,20 @@ impl Submitted<'_> {
         }
         let verdict = deployment.filter(|_| has_succeeded).and_then(|deployment| Phrase::Remark.split(&deployment.status_description));
         (Complete, verdict.unwrap_or_default().1.to_owned())
+    }
+
+    /// Whether the job consists of replicated databases that take writes, although a member may have lost its node.
+    fn is_working_database(&self) -> bool {
+        self.job.task_groups.iter().all(|group| self.state.has_working_majority(self.job, group))
+    }
+
+    fn missing_members(&self) -> String {
+        let wanted: u32 = self.job.task_groups.iter().map(TaskGroup::count).sum();
+        let works = |alloc: &&Allocation| !alloc.is_terminal() && self.state.role_of(alloc).is_some_and(|role| role != MemberRole::Behind);
+        match self.allocs().filter(works).count() {
+            working if working < wanted as usize => format!("only {working} of its {wanted} members work; see floe failover status"),
+            _ => String::new(),
+        }
     }
 
     /// What keeps the job from starting.
