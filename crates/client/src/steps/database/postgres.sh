@@ -164,13 +164,19 @@ ALTER ROLE floe_failover LOGIN SUPERUSER REPLICATION PASSWORD '$(cat "$home/pass
 END
 }
 
+# A crash recovery would stay on the timeline of a standby's last restart point, and so lose the commits since a recent failover. The
+# second try is for a former primary that has diverged from the later timeline.
+promote_copy() {
+  [ ! -e "$PGDATA/standby.signal" ] || mv "$PGDATA/standby.signal" "$PGDATA/recovery.signal"
+  start_copy -c restore_command=false -c recovery_target_timeline=latest || start_copy -c restore_command=false -c recovery_target_timeline=current
+}
+
 # Makes the data the beginning of a generation. The task's own command creates the database, with its accounts and init scripts.
 found() {
   if [ "$action" = member ] && is_of_member; then
     # The task's own command may have changed since it last ran, and an emergency is no time to find out whether it works.
-    rm -f "$PGDATA/standby.signal"
     prepare_directory
-    start_copy || fail "PostgreSQL does not start on this copy: $(grep 'FATAL\|PANIC' "$home/log")"
+    promote_copy || fail "PostgreSQL does not start on this copy: $(grep 'FATAL\|PANIC' "$home/log")"
     admit_patroni
     stop_server
   elif [ "$action" = member ] || is_empty; then
@@ -248,10 +254,10 @@ choose_stanza() {
   fail "the archive has no base backup${FLOE_RECOVER_AT:+ from before $FLOE_RECOVER_AT}"
 }
 
-# The copy must not act on the outside world, as a subscription would.
+# usage: start_copy [SERVER_ARGUMENT...]. The copy must not act on the outside world, as a subscription would.
 start_copy() {
   echo 'local all all trust' >"$home/hba" && hand_over "$home/hba"
-  case ${PGHOST:-} in /*) set -- -k "$PGHOST" ;; *) set -- ;; esac
+  case ${PGHOST:-} in /*) set -- "$@" -k "$PGHOST" ;; esac
   # shellcheck disable=SC2086 # it is a command with arguments
   start_server sh -c 'exec "$@" 2>>"$0"' "$home/log" $as_owner postgres -D "$PGDATA" -h 127.0.0.1 -c hba_file="$home/hba" -c hot_standby=off \
     -c max_logical_replication_workers=0 -c archive_mode=off -c logging_collector=off -c synchronous_standby_names= "$@"

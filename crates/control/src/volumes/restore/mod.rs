@@ -17,10 +17,11 @@ use super::{
 };
 use crate::apps::migrations;
 use floe_model::{
-    Namespace,
+    Allocation, Namespace,
     app::APPS_SINCE,
     backup_policy::Consistency,
     behaviour::Behaviour,
+    role::MemberRole,
     volume_backup::SavedVolume,
     volume_operation::{DataOperation, OperationKind, ReplacedData, VolumeRef},
 };
@@ -145,13 +146,15 @@ fn replaced_by(state: &State, restore: &DataOperation) -> Option<ReplacedData> {
 /// If no restore has kept its earlier data.
 pub fn undo(state: &State, namespace: &Namespace, selector: &Selector) -> Result<Vec<DataOperation>, PlanError> {
     let named = select::volume(state, namespace, selector, false)?;
-    // The restored member may have become a standby since.
-    let of_members = state.database_copies(&named.volume).into_iter().find_map(|copy| state.volume_status(&copy.key())?.replaced.as_ref());
-    let last = named.status.as_ref().and_then(|status| status.replaced.as_ref()).or(of_members);
+    // The restored member may have become a standby since, and the primary may still have what an earlier restore has replaced.
+    let copies = state.database_copies(&named.volume);
+    let of_members = copies.iter().filter_map(|copy| state.volume_status(&copy.key())?.replaced.as_ref());
+    let last = of_members.chain(named.status.as_ref().and_then(|status| status.replaced.as_ref())).max_by_key(|replaced| replaced.time);
     let last = last.ok_or_else(|| PlanError::Invalid(format!("no restore has kept the earlier data of {}", named.volume)))?;
     let mut operations = Vec::new();
     for status in state.volume_statuses().filter(|status| status.volume.namespace == *namespace) {
         let Some(replaced) = status.replaced.as_ref().filter(|own| own.time == last.time) else { continue };
+        check_caught_up(state, &status.volume)?;
         let operation = DataOperation {
             kind: OperationKind::Restore,
             volume: status.volume.clone(),
@@ -164,6 +167,22 @@ pub fn undo(state: &State, namespace: &Namespace, selector: &Selector) -> Result
         operations.push(DataOperation { replaced: replaced_by(state, &operation), ..operation });
     }
     Ok(operations)
+}
+
+/// An undo keeps only the copy of the member that was restored, and the other members delete theirs. If that member has missed commits
+/// since, as during a reboot, no second undo could bring those back.
+fn check_caught_up(state: &State, volume: &VolumeRef) -> Result<(), PlanError> {
+    let Some((key, index)) = state.database_on(volume) else { return Ok(()) };
+    let has_other_primary = state.database(&key).and_then(|row| row.leader()).is_some_and(|leader| leader != index);
+    let is_standby = |member: &&Allocation| member.index() == Some(index) && state.role_of(member) == Some(MemberRole::Standby);
+    if has_other_primary && !state.live_members(&key.job, &key.group).iter().any(is_standby) {
+        return Err(PlanError::Invalid(format!(
+            "the member on node {} has the earlier data, but is behind the primary, so the latest commits would be lost for good; wait \
+             until floe failover status shows it as a standby",
+            volume.node_name
+        )));
+    }
+    Ok(())
 }
 
 /// Checks that the `named` parts may be restored without the rest of their sets, of which `target` has data.

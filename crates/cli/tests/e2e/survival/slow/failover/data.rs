@@ -111,6 +111,24 @@ fn an_app_in_the_short_form_keeps_its_password_through_a_restore() {
 }
 
 #[test]
+fn an_app_is_deployed_and_migrated_while_a_member_has_no_node() {
+    const APP: &str = r#"let image = "docker-archive:/var/cache/floe-stack/db-patroni17.tar"; in {
+      app = { inherit image; name = "shop"; postgres = { inherit image; version = 17; count = 3; }; workers.w = "sleep 1d";
+        migrate = "psql -c 'CREATE TABLE first ()'"; };
+      job.w.update.min_healthy_time = "1s";
+    }"#;
+    on_machines(&[], |shop| {
+        shop.world.file("shop/jobs.nix", APP);
+        shop.sh("floe deploy").ok();
+        shop.machines.power_off(2, &[]);
+        eventually("the node is down", || shop.sh("sleep 1; floe node status").stdout.contains("down").then_some(()));
+        let output = shop.sh("sed -i 's/first/second/; s/1d/2d/' jobs.nix; floe deploy 2>&1").ok();
+        assert!(output.contains("only 2 of its 3 members work"), "{output}");
+        shop.sh("floe exec -job w psql -c 'TABLE second' </dev/null").ok();
+    });
+}
+
+#[test]
 fn an_upgrade_loads_the_dump_into_new_members() {
     on_machines(&[], |shop| {
         shop.declare(PLAIN, "postgres15", "db");
@@ -215,5 +233,59 @@ fn a_forced_member_goes_on_without_the_others_and_without_its_command() {
         shop.await_writes(&[0, 1, 2]);
         shop.sh(&format!("floe node eligibility -enable {}; floe node eligibility -enable {}", name(0), name(1))).ok();
         assert_eq!(shop.settle(), (primary + 2) % 3);
+    });
+}
+
+#[test]
+fn a_standby_that_is_forced_after_a_power_cut_has_the_rows_since_the_last_switchover() {
+    on_machines(&[], |shop| {
+        shop.declare(REPLICATED, "patroni17", "db");
+        shop.sh("floe deploy").ok();
+        let former = shop.await_members();
+        shop.sh("floe failover switchover db").ok();
+        let primary = shop.await_members();
+        let (standby, name) = (3 - former - primary, |index: usize| shop.machines.all[index].agent.name());
+        shop.sql("", "INSERT INTO t VALUES ('later')");
+        let lagging = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn < pg_current_wal_lsn()";
+        eventually("both standbys have the row", || (shop.sql("", lagging) == "0\n").then_some(()));
+        shop.machines.power_off(standby, &[]);
+        eventually("the job stops", || shop.sh("floe job stop -detach db").code.filter(|code| *code == 0));
+        shop.sh(&format!("floe node eligibility -disable {}; floe node eligibility -disable {}", name(former), name(primary))).ok();
+        shop.machines.boot(standby);
+        shop.sh("floe job start -detach db").ok();
+        eventually("the member is forced", || {
+            shop.sh(&format!("floe failover force -yes -node {} db", name(standby))).code.filter(|code| *code == 0)
+        });
+        assert_eq!(Vec::from_iter(shop.rows("")), ["later"]);
+    });
+}
+
+#[test]
+fn an_undo_waits_for_the_restored_member_to_catch_up() {
+    on_machines(&[], |shop| {
+        shop.declare(REPLICATED, "patroni17", "db");
+        shop.sh("floe deploy; floe volume backup db").ok();
+        let restore_and_hand_over = |row: &str| {
+            shop.sql("", &format!("INSERT INTO t VALUES ('{row}')"));
+            shop.sh("floe volume restore -yes db").ok();
+            let restored = shop.await_members();
+            shop.sh("floe failover switchover db").ok();
+            shop.await_members();
+            restored
+        };
+        restore_and_hand_over("first");
+        let restored = restore_and_hand_over("second");
+        shop.machines.power_off(restored, &[]);
+        shop.sql("", "INSERT INTO t VALUES ('missed')");
+        eventually("the member is behind", || {
+            shop.status((restored + 1) % 3)?["Members"].as_array()?.iter().any(|member| member["Role"] == "behind").then_some(())
+        });
+        shop.sh("floe volume restore -yes -undo db").fails(1, &["is behind the primary"]);
+        shop.machines.boot(restored);
+        shop.await_members();
+        for expected in ["second", "missed"] {
+            shop.sh("floe volume restore -yes -undo db").ok();
+            assert_eq!(Vec::from_iter(shop.rows("")), [expected]);
+        }
     });
 }

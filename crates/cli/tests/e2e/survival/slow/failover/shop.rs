@@ -131,15 +131,20 @@ impl Shop<'_> {
 
     /// Waits for a primary, two standbys, and writes from all machines. Returns the primary's machine.
     pub(super) fn settle(&self) -> usize {
-        let primary = eventually("the database has a primary and two standbys", || {
+        let primary = self.await_members();
+        self.await_writes(&[0, 1, 2]);
+        primary
+    }
+
+    /// Waits for a primary and two standbys. Returns the primary's machine.
+    pub(super) fn await_members(&self) -> usize {
+        eventually("the database has a primary and two standbys", || {
             let status = self.status(0)?;
             let members = status["Members"].as_array()?;
             let with_role = |role: &'static str| members.iter().filter(move |member| member["Role"] == role);
             let name = text(&with_role("primary").next()?["NodeName"]).to_owned();
             self.machines.all.iter().position(|machine| machine.agent.name() == name).filter(|_| with_role("standby").count() == 2)
-        });
-        self.await_writes(&[0, 1, 2]);
-        primary
+        })
     }
 
     /// Waits until each of these machines' writers has had a new row acknowledged.
