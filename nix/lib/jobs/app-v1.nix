@@ -428,7 +428,8 @@ let
 
   after = jobs: when (jobs != [ ]) { depends_on = map (job: { inherit job; }) jobs; };
   servers = listIf hasDatabase "db" ++ listIf (has "redis") "redis";
-  afterMigration = after (if has "migrate" then [ "migrate" ] else servers);
+  # A migration that has run is not repeated, so it does not wait for a database that starts again.
+  afterMigration = after (listIf (has "migrate") "migrate" ++ servers);
   # One job backs up the volumes that all share.
   backupIn =
     name:

@@ -41,6 +41,7 @@ async fn plan(client: ApiClient, sources: &[Source], args: &JobPlanArgs) -> anyh
     if args.json_output {
         source::only(sources, "-json-output")?;
     }
+    super::short_form::require_app(&client, sources).await?;
     let mut code = EXIT_NO_CHANGES;
     for (position, source) in sources.iter().enumerate() {
         let mut response = request(&client, source, sources.len()).await?;

@@ -96,6 +96,10 @@ pub(super) fn rename_diff(diff: &mut JobDiff, origin: &Origin) {
             fields.push(FieldDiff { name, annotations: Vec::new(), ..field });
         }
     }
+    // An app's first volume brings a backup with it.
+    if fields.iter().any(|field| field.name == "app.volumes") {
+        fields.retain(|field| field.name != "app.backup");
+    }
     // No key explains a change that the file makes in the long form, or one from an earlier file in the long form.
     if diff.diff_type == DiffType::Edited && (origin.is_changed || fields.is_empty()) {
         return;

@@ -91,9 +91,11 @@ fn in_job(state: &State, job: &Job, now: Timestamp, (previous, checks): (&JobChe
     let unavailable = availability::check(state, job, lacking, now, crash_loop.is_some() || blocked.is_some());
     let unavailable =
         unavailable.map(|found| if crash_loop.is_none() { found.causes(crashes::unrecovered_kill(state, job)) } else { found });
-    // A lost node is explanation enough.
+    // A lost node is explanation enough. A member that lags has nothing to do with the variables that its primary has too.
     let explain = |found: Finding| {
-        if blocked.is_none() && found.problem.node_name.is_empty() { suspects::add(state, job, found, now) } else { found }
+        let is_explained =
+            blocked.is_some() || !found.problem.node_name.is_empty() || found.problem.kind == crate::Kind::StandbyBehind.name();
+        if is_explained { found } else { suspects::add(state, job, found, now) }
     };
     let unavailable = unavailable.map(explain);
     let crash_loop = crash_loop.map(explain);
