@@ -104,6 +104,15 @@
         client = withPackage ./modules/client.nix;
         gpu = withPackage ./modules/gpu.nix;
         hetzner = ./modules/hetzner.nix;
+        # Between the default above and a package that a host names.
+        relink =
+          { lib, pkgs, ... }:
+          {
+            key = "floe-relink";
+            services.floe.package = lib.mkOverride 900 (
+              import ./nix/relink.nix pkgs self.packages.${pkgs.stdenv.hostPlatform.system}.floe
+            );
+          };
       };
 
       nixosConfigurations = lib.foldl' (all: inventory: all // hostsOf inventory) { } [

@@ -35,6 +35,8 @@ let
         isAarch64 = system == "aarch64-linux";
         canExecute = _: true;
       };
+      cc.libc = fake "glibc" { };
+      cc.bintools.dynamicLinker = "${self.stdenv.cc.libc}/lib/ld-linux.so";
       buildPlatform.system = system;
       buildPlatform.canExecute = other: other.system == system;
     };
@@ -237,11 +239,13 @@ let
     "gnused"
     "hello"
     "openssh"
+    "libgcc"
     "libseccomp"
     "nix"
     "nixfmt"
     "nixfmt-tree"
     "nodejs"
+    "patchelf"
     "patroni"
     "pgbackrest"
     "pkg-config"

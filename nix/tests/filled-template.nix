@@ -4,6 +4,7 @@ let
   configs = map (system: system.config) (builtins.attrValues systems);
   runs = unit: builtins.any (config: config.systemd.services ? ${unit}) configs;
 in
+assert builtins.all (config: config.services.floe.package ? compiled) configs;
 assert runs "floe-ingress";
 assert runs "floe-backup-secrets";
 assert runs "floe-notification-secrets";

@@ -5,8 +5,6 @@
     nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.11";
     # Your clone of floe, or any Git URL of it (git+https://..., git+ssh://...).
     floe.url = "git+file:///path/to/floe";
-    # The agents get the security fixes of your nixpkgs. Each update of it compiles floe again.
-    floe.inputs.nixpkgs.follows = "nixpkgs";
   };
 
   outputs =
@@ -27,7 +25,11 @@
           inherit inputs;
           inherit (inputs) self;
         };
-        modules = [ ./common.nix ];
+        modules = [
+          # The agents get the glibc of your nixpkgs, and an update of that does not compile floe again.
+          floe.nixosModules.relink
+          ./common.nix
+        ];
       };
     in
     {

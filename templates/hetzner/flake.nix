@@ -5,8 +5,6 @@
     nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.11";
     # Your clone of floe, or any Git URL of it (git+https://..., git+ssh://...).
     floe.url = "git+file:///path/to/floe";
-    # The agents get the security fixes of your nixpkgs. Each update of it compiles floe again.
-    floe.inputs.nixpkgs.follows = "nixpkgs";
     disko.url = "github:nix-community/disko";
     disko.inputs.nixpkgs.follows = "nixpkgs";
   };
@@ -30,6 +28,8 @@
           inherit (inputs) self;
         };
         modules = [
+          # The agents get the glibc of your nixpkgs, and an update of that does not compile floe again.
+          floe.nixosModules.relink
           inputs.disko.nixosModules.disko
           ./common.nix
         ];

@@ -64,7 +64,8 @@ in
       fsType = mount.type;
     }) config.systemd.mounts;
   hasJobs = config.environment.etc ? "floe/cluster-jobs";
-  package = config.services.floe.package.outPath or "";
+  package =
+    config.services.floe.package.compiled.outPath or config.services.floe.package.outPath or "";
   inherit (config.nix.settings) substituters;
   cacheKeys = config.nix.settings.trusted-public-keys;
   # Reading any other key file could start a build.
