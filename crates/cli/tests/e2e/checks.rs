@@ -46,6 +46,20 @@ fn failing_check_restarts_the_task() {
 }
 
 #[test]
+fn a_check_passes_once_its_task_listens_and_early_tries_do_not_count_as_failures() {
+    world(|world| {
+        let job = job_with_check(json!({ "Interval": seconds(3_600), "CheckRestart": { "Limit": 2, "Grace": 1 } })).group(|g| {
+            let script = &mut g["Tasks"][0]["Config"]["args"][1];
+            *script = json!(format!("sleep 1; {}", text(script)));
+        });
+        let agent = world.start_agent("n1");
+        let alloc = agent.api().run_one(&job);
+        let full = agent.api().wait_alloc(&alloc, "is healthy", |a| a["DeploymentStatus"]["Healthy"] == true);
+        assert_eq!(full["TaskStates"]["t"]["Restarts"], 0);
+    });
+}
+
+#[test]
 fn alloc_is_unhealthy_if_its_check_never_passes() {
     world(|world| {
         let agent = world.start_agent("n1");

@@ -17,14 +17,17 @@ use floe_model::{
 };
 use floe_tasks::{Check, CheckResult, Input};
 use probe::{Probe, Target};
-use std::{collections::BTreeMap, sync::Arc};
-use tokio::sync::mpsc;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The minimum interval and timeout, so that a job that got past validation cannot cause a busy loop.
 const MIN_DURATION: Nanos = Nanos::from_secs(1);
 /// The first interval of a Compose service's check.
-const FIRST_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+/// The first and the last pause between the early tries of a check. They grow by an eighth, so the tries end after about 17 seconds.
+const FIRST_EARLY_PAUSE: Duration = Duration::from_millis(25);
+const LAST_EARLY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The running checks, by ID. Dropping an entry stops its probe.
 #[derive(Default)]
@@ -130,13 +133,37 @@ async fn run_probe(check: Arc<Check>, target: Result<Target, String>, is_compose
     let [interval, timeout] = [check.check.interval, check.check.timeout].map(|span| span.max(MIN_DURATION).to_std());
     let mut probe = Probe::new(check.clone(), target, timeout);
     let mut pause = if is_compose { FIRST_PAUSE } else { interval };
+    // A script may cost as much as the task's own start.
+    let mut early_pause = (check.check.check_type != "script").then_some(FIRST_EARLY_PAUSE);
+    let mut result = probe.run().await;
     loop {
-        let mut result = probe.run().await;
         if is_compose && result.status == CheckStatus::Warning {
             result.status = CheckStatus::Critical;
         }
         pause = if result.status == CheckStatus::Passing { interval } else { interval.min(pause + pause / 4) };
+        early_pause = early_pause.filter(|_| result.status != CheckStatus::Passing);
         send(&events, Event::CheckCompleted(check.id.clone(), result)).await;
-        tokio::time::sleep(pause).await;
+        let due = Instant::now() + pause;
+        result = match pass_before(due, &mut probe, &mut early_pause).await {
+            Some(passed) => passed,
+            None => {
+                tokio::time::sleep_until(due).await;
+                probe.run().await
+            }
+        };
+    }
+}
+
+/// Tries a check that has never passed again and again until `due`, so that a site which listens 300 ms after its start does not wait for
+/// the whole interval. Failures are not reported, because `check_restart` and `failures_before_critical` count those.
+async fn pass_before(due: Instant, probe: &mut Probe, pause: &mut Option<Duration>) -> Option<CheckResult> {
+    loop {
+        let pause = pause.as_mut().filter(|pause| **pause <= LAST_EARLY_PAUSE && Instant::now() + **pause < due)?;
+        tokio::time::sleep(*pause).await;
+        *pause += *pause / 8;
+        let result = tokio::time::timeout_at(due, probe.run()).await.ok()?;
+        if result.status == CheckStatus::Passing {
+            return Some(result);
+        }
     }
 }

@@ -78,7 +78,7 @@ impl Server {
         one(term, region_links::Links::new);
         one(term, |_| replication::Replication::default());
         one(term, |_| multiregion::Rollouts::default());
-        one(term, |_| releases::Releases);
+        one(term, |_| releases::Releases::default());
         each(term, release_errands::Errands::apps, release_errands::Errands::new);
         one(term, |_| consoles::Consoles);
         one(term, |_| spread::Spreader::default());

@@ -13,6 +13,7 @@ use crate::{
     core::{Server, leader::Request},
 };
 use floe_consensus::{Consensus, EventError, Events};
+use floe_model::Nanos;
 use floe_state::Command;
 use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
 use state::LeaderState;
@@ -25,6 +26,8 @@ const REQUEST_QUEUE_CAPACITY: usize = 4_096;
 const COMMAND_QUEUE_CAPACITY: usize = 1_024;
 /// How often the loop checks its timers.
 const TICK: Duration = Duration::from_millis(250);
+/// The same while no timer is near. It must stay well below the gap that counts as a stall.
+const QUIET_TICK: Duration = Duration::from_millis(500);
 
 /// The proposer. A failed command is only logged: its cause still holds at the next tick, which proposes it again.
 async fn propose_all(consensus: Consensus, mut commands: mpsc::Receiver<Command>) {
@@ -86,9 +89,11 @@ impl Controller for ControlLoop {
                 Some(request) = inbox.recv() => leader.handle_request(request, server.now()),
             }
         }
-        tick.reset_after(floe_os::until_tick_at(server.now().0, TICK));
+        let view = server.view();
         leader.on_client_lag(client_runtime::lag());
-        leader.tick(&server.view(), server.now());
+        leader.tick(&view, server.now());
+        let period = if leader.is_quiet_for(&view, Nanos::from_std(2 * QUIET_TICK)) { QUIET_TICK } else { TICK };
+        tick.reset_after(floe_os::until_tick_at(server.now().0, period));
         Ok(Next::Now)
     }
 

@@ -5,13 +5,16 @@ use crate::core::Server;
 use floe_consensus::executor;
 use floe_control::{absence, drain};
 use floe_model::{NodeId, NodeStatus};
-use floe_state::{Command, State, drain::DrainChange};
+use floe_state::{Command, State, Table, Topic, drain::DrainChange};
 use futures::Stream;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The pause after a scan of nodes, as a multiple of the time that it took.
 const PAUSE_FACTOR: u32 = 3;
+
+/// The pause while no node needs a scan.
+const IDLE_PAUSE: Duration = Duration::from_secs(10);
 
 /// What is due on draining and disconnected nodes.
 #[derive(Default)]
@@ -24,8 +27,11 @@ pub(super) struct NodeScan {
 pub(super) fn nodes(server: Server) -> impl Stream<Item = NodeScan> {
     futures::stream::unfold((server, Duration::ZERO), |(server, previous)| async move {
         sleep(TICK.max(previous * PAUSE_FACTOR)).await;
+        let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::Nodes)]);
         let (view, now, started) = (server.view(), server.now(), Instant::now());
         if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected || drain::is_abandoned(&view, node, now)) {
+            // Only a node that a drain has left ineligible becomes due without a change. A timeout and a stop need no other handling.
+            let _changed = timeout(floe_os::until_tick_at(now.0, IDLE_PAUSE), changes.changed()).await;
             return Some((NodeScan::default(), (server, Duration::ZERO)));
         }
         let scanned = view.clone();

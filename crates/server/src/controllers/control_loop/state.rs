@@ -9,18 +9,19 @@ use floe_api::rpc::{AskTurn, Turn};
 use floe_consensus::fault_injection::{self, Bug};
 use floe_control::{
     Blocked, Broker, Delivery, Heartbeats, UpdateSlots, absence,
-    broker::{self, Abandoned},
+    broker::{self, Abandoned, BrokerCounts},
     child_queue::ChildQueues,
     clock::{ClockChange, ClockWatch},
     deadline,
     heartbeat::FAILOVER_TTL,
+    overload::Throttle,
     periodic::Launcher,
     stall::{ProgressGrace, STALL_THRESHOLD, StallAwareClock},
 };
-use floe_model::{EvalId, EvalStatus, Evaluation, JobType, Nanos, NodeId, NodeStatus, Timestamp};
+use floe_model::{EvalId, EvalStatus, Evaluation, JobKey, JobType, Nanos, NodeId, NodeStatus, Timestamp};
 use floe_state::{Change, Command, Effects, State, ids::IdSource};
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{Arc, atomic::Ordering},
 };
@@ -31,6 +32,8 @@ use tokio::{
 
 /// Maximum number of (terminal allocation, blocked evaluation) pairs compared for one log entry.
 const MAX_UNBLOCK_CHECKS: usize = 100_000;
+/// With more blocked evaluations than this, only the tick looks for those whose dependencies are met.
+const MAX_PROMPT_DEPENDENTS: usize = 256;
 /// Maximum number of evaluations that one command ends, which keeps it within a log entry.
 const MAX_ENDED_EVALS: usize = 1_000;
 /// Maximum number of nodes that one command marks as down. Each one creates evaluations.
@@ -48,6 +51,7 @@ pub(super) struct LeaderState {
     is_broker_paused: bool,
     heartbeats: Heartbeats,
     arrivals: HeartbeatInbox,
+    throttle: Throttle,
     rolling: UpdateSlots,
     idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
     commands: mpsc::Sender<Command>,
@@ -80,6 +84,13 @@ fn fail_with_follow_up(view: &State, eval: &Evaluation, now: Timestamp) -> [Eval
     [follow_up, failed]
 }
 
+/// Whether a group of the evaluation's job waits for one of these jobs, which may be its own.
+fn depends_on_any(state: &State, eval: &Evaluation, jobs: &BTreeSet<JobKey>) -> bool {
+    let Some(job) = state.job(&eval.job_key()) else { return false };
+    let dependencies = job.task_groups.iter().flat_map(|group| &group.depends_on);
+    dependencies.filter_map(|dependency| state.dependency_target(job, dependency)).any(|target| jobs.contains(&target.key()))
+}
+
 impl LeaderState {
     pub(super) fn new(config: &ServerConfig, commands: mpsc::Sender<Command>, handle: &LeaderHandle, now: Timestamp) -> Self {
         let arrivals = handle.heartbeats.clone();
@@ -94,6 +105,7 @@ impl LeaderState {
             is_broker_paused: false,
             heartbeats: Heartbeats::new(config.heartbeat),
             arrivals,
+            throttle: Throttle::default(),
             rolling: UpdateSlots::new(now),
             idle_workers: VecDeque::new(),
             commands,
@@ -127,6 +139,7 @@ impl LeaderState {
     fn extend_heartbeat_deadlines(&mut self, delay: Nanos) {
         self.reachable_at = self.reachable_at.max(self.clock.now().plus(delay.min(FAILOVER_TTL)));
         self.heartbeats.postpone(self.reachable_at);
+        self.throttle.note_delay(&self.heartbeats, delay.min(FAILOVER_TTL), self.clock.now());
     }
 
     /// Takes note that requests from clients have been waiting for `lag`. Heartbeats may be among them.
@@ -209,7 +222,26 @@ impl LeaderState {
                 self.broker.enqueue(eval, now);
             }
         }
+        self.unblock_dependents(state, &effects.changes, now);
         self.deliver();
+    }
+
+    /// Requeues the evaluations whose dependencies this entry has met, so that no level of `depends_on` waits for the tick.
+    fn unblock_dependents(&mut self, state: &State, changes: &[Change], now: Timestamp) {
+        if self.blocked.is_empty() || self.blocked.len() > MAX_PROMPT_DEPENDENTS {
+            return;
+        }
+        let job_of = |change: &Change| match change {
+            Change::Alloc(id) => state.alloc(id).map(|alloc| alloc.job_key()),
+            Change::Job(key) => Some(key.clone()),
+            _ => None,
+        };
+        let changed: BTreeSet<JobKey> = changes.iter().filter_map(job_of).collect();
+        // An evaluation that has only just been blocked may have missed the entry that it waits for.
+        let is_affected = |eval: &Evaluation| changes.contains(&Change::Eval(eval.id.clone())) || depends_on_any(state, eval, &changed);
+        for eval in self.blocked.capacity_freed(0, |eval| is_affected(eval) && state.has_unblocked_group(eval)) {
+            self.broker.enqueue(eval, now);
+        }
     }
 
     fn eval_changed(&mut self, state: &State, id: &EvalId, now: Timestamp) {
@@ -299,12 +331,16 @@ impl LeaderState {
         }
         let monotonic_now = self.monotonic_now();
         for _ in 0..self.idle_workers.len() {
+            if !self.throttle.allows(monotonic_now) {
+                return;
+            }
             let Some((types, reply)) = self.idle_workers.pop_front() else { return };
             if reply.is_closed() {
                 continue;
             }
             match self.broker.dequeue(&types, monotonic_now) {
                 Some(delivery) => {
+                    self.throttle.record_delivery(monotonic_now);
                     let (id, token) = (delivery.eval.id.clone(), delivery.token);
                     if reply.send(delivery).is_err() {
                         self.broker.nack(&id, token, monotonic_now);
@@ -330,6 +366,9 @@ impl LeaderState {
                 }),
             }
         }
+        if self.throttle.observe(&self.heartbeats, monotonic_now) {
+            tracing::warn!("the heartbeats of many nodes are late; scheduling slows down until they are on time");
+        }
         self.check_nodes(view);
         evals.chunks(MAX_ENDED_EVALS).for_each(|evals| self.propose(Command::UpdateEvals { evals: evals.to_vec() }));
         if self.broker.take_dropped() || self.blocked.take_dropped() {
@@ -352,6 +391,13 @@ impl LeaderState {
             }
         }
         self.deliver();
+    }
+
+    /// Whether the next tick can have nothing to do within `span`, unless an entry is applied.
+    pub(super) fn is_quiet_for(&self, view: &State, span: Nanos) -> bool {
+        let has_evals = self.broker.counts() != BrokerCounts::default() || !self.blocked.is_empty();
+        let has_deadlines = view.deployments().any(|deployment| deployment.is_active());
+        !has_evals && !has_deadlines && self.heartbeats.next_deadline().is_none_or(|deadline| deadline > self.clock.now().plus(span))
     }
 
     /// Adjusts stored timers after a step of the wall clock.
@@ -406,8 +452,10 @@ impl LeaderState {
 mod tests {
     use super::*;
     use floe_control::heartbeat::Timing;
-    use floe_model::Node;
-    use floe_state::{Entry, Stamp};
+    use floe_model::{Job, Node};
+    use floe_scheduler::Scheduler;
+    use floe_state::{Entry, Stamp, command::RegisterJob};
+    use serde_json::json;
     use std::time::Duration;
 
     /// Whether a node whose heartbeat is overdue is marked down within `ticks` of 10 ms.
@@ -456,6 +504,34 @@ mod tests {
         let (old, _) = lead();
         let (new, broker) = lead();
         assert_eq!([old, new].map(|token| broker.is_outstanding(&eval.id, token)), [false, true]);
+    }
+
+    #[test]
+    fn the_entry_that_meets_a_dependency_requeues_its_dependent_without_a_tick() {
+        let (config, now, mut view) = (ServerConfig::default(), Timestamp(1), State::default());
+        let mut leader = LeaderState::new(&config, mpsc::channel(16).0, &LeaderHandle::new(&config), now);
+        let apply = |leader: &mut LeaderState, view: &mut State, command| {
+            let index = view.index() + 1;
+            let applied = view.apply(index, &Entry { stamp: Stamp { now, seed: (index, 1) }, command });
+            leader.on_applied(view, &applied.effects, now);
+        };
+        let register = |id: &str, count: u32, depends_on: &[&str]| {
+            let task = json!({ "Name": "t", "Driver": "exec", "Config": { "command": "true" } });
+            let depends_on = Vec::from_iter(depends_on.iter().map(|job| json!({ "Job": job })));
+            let group = json!({ "Name": "g", "Count": count, "Tasks": [task], "DependsOn": depends_on });
+            let mut job: Box<Job> = serde_json::from_value(json!({ "ID": id, "TaskGroups": [group] })).expect("a job");
+            floe_admission::validate(&mut job, &[]).expect("a valid job");
+            Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None })
+        };
+        apply(&mut leader, &mut view, register("web", 1, &["db"]));
+        let Delivery { eval, token } = leader.broker.dequeue(&[JobType::Service], now).expect("an evaluation");
+        let decision = Scheduler::default().schedule(floe_scheduler::Request { view: &view, eval: &eval, now, seed: (1, 2) });
+        apply(&mut leader, &mut view, Command::Plan(Box::new(decision.plan)));
+        leader.broker.ack(&eval.id, token);
+        apply(&mut leader, &mut view, register("other", 0, &[]));
+        assert_eq!(leader.blocked.len(), 1);
+        apply(&mut leader, &mut view, register("db", 0, &[]));
+        assert_eq!((leader.blocked.len(), leader.broker.counts().ready), (0, 3));
     }
 
     #[test]
