@@ -32,8 +32,10 @@ impl Executable {
     /// The sorted names of all executables in PATH with this prefix.
     pub(super) fn list(prefix: &str) -> Vec<String> {
         let entries = path_dirs().into_iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
-        let named = entries.filter(|entry| Self::from_path(&entry.path()).is_ok()).filter_map(|entry| entry.file_name().into_string().ok());
-        let mut names: Vec<String> = named.filter(|name| name.starts_with(prefix)).collect();
+        // The name comes first: a node without qemu would otherwise resolve every program's links in each scan.
+        let named = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(prefix.as_bytes()));
+        let executables = named.filter(|entry| Self::from_path(&entry.path()).is_ok());
+        let mut names: Vec<String> = executables.filter_map(|entry| entry.file_name().into_string().ok()).collect();
         names.sort();
         names.dedup();
         names
