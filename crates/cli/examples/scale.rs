@@ -1,6 +1,6 @@
 //! Measures a million allocations on thousands of simulated nodes, and failures at that size.
 //!
-//! usage: scale [--nodes N] [--allocs N] [--jobs N] [--servers 1|3] [--floe PATH] [--timeout SECONDS] [--hold SECONDS] [EVENT]...
+//! usage: scale [--nodes N] [--allocs N] [--jobs N] [--servers 1|3] [--server-percent N] [--floe PATH] [--timeout SECONDS] [--hold SECONDS] [EVENT]...
 //!
 //! Starts durable servers with default settings in a network namespace without routes, connects the nodes, and submits the jobs. Then it
 //! runs the events in the given order; `--help` lists them. The nodes use the client's own RPC code, each over its own mutual TLS
@@ -8,7 +8,7 @@
 //! services.
 //!
 //! Every phase also reports read latency and how many healthy nodes were ever marked down. The simulator shares the machine with the
-//! servers: if its longest stall approaches the heartbeat grace period, the machine is the limit.
+//! servers: if the longest stall of its heartbeats approaches the heartbeat grace period, the machine is the limit.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a benchmark that is run by hand")]
 
 #[path = "scale/cluster.rs"]
@@ -31,6 +31,8 @@ mod namespace;
 mod node;
 #[path = "scale/prober.rs"]
 mod prober;
+#[path = "scale/quota.rs"]
+mod quota;
 #[path = "scale/run.rs"]
 mod run;
 #[path = "support/sandbox.rs"]
@@ -58,6 +60,9 @@ struct Options {
     /// Servers: 1 or 3.
     #[arg(long, default_value_t = 1)]
     servers: usize,
+    /// The CPU time that each server may use, in percent of a core.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..100))]
+    server_percent: Option<u32>,
     /// The binary under test.
     #[arg(long, default_value_os_t = namespace::floe())]
     floe: PathBuf,

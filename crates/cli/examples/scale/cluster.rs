@@ -2,6 +2,7 @@
 
 use crate::{
     connection::{Connection, Protocol},
+    quota::Quota,
     usage,
 };
 use anyhow::{Context, ensure};
@@ -24,7 +25,7 @@ pub(crate) struct Server {
     /// Holds the configuration, the log and the data directory.
     dir: PathBuf,
     child: Option<Child>,
-    niceness: &'static str,
+    quota: Option<Quota>,
     /// CPU time of this server's earlier processes.
     earlier_cpu: Duration,
 }
@@ -52,14 +53,12 @@ pub(crate) async fn poll(interval_ms: u64, mut is_done: impl AsyncFnMut() -> boo
 
 impl Cluster {
     /// Starts `count` servers, and waits until all of them vote.
-    pub(crate) async fn start(program: &Path, count: usize) -> anyhow::Result<Self> {
+    pub(crate) async fn start(program: &Path, count: usize, percent: Option<u32>) -> anyhow::Result<Self> {
         // Avoid /tmp, where fsync may be a no-op.
         let mut cluster = Self { servers: Vec::new(), dir: tempfile::Builder::new().prefix("floe-scale").tempdir_in("/var/tmp")? };
         let key = cluster.dir.path().join("kek");
         fs::write(&key, (0..32).collect::<Vec<u8>>())?;
         fs::set_permissions(&key, fs::Permissions::from_mode(0o600))?;
-        // Real nodes have their own processors. Three servers at equal priority starve the simulator until it misses heartbeats.
-        let niceness = if count > 1 { "10" } else { "0" };
         for number in 0..count {
             let dir = cluster.dir.path().join(format!("s{number}"));
             fs::create_dir(&dir)?;
@@ -76,7 +75,8 @@ impl Cluster {
                 config["server"]["retry_join"] = json!([rpc_address(0)]);
             }
             fs::write(dir.join("agent.json"), config.to_string())?;
-            cluster.servers.push(Server { program: program.to_owned(), dir, child: None, niceness, earlier_cpu: Duration::ZERO });
+            let quota = percent.map(|percent| Quota::new(number, percent)).transpose()?;
+            cluster.servers.push(Server { program: program.to_owned(), dir, child: None, quota, earlier_cpu: Duration::ZERO });
             cluster.servers[number].start()?;
             let started = poll(50, async || Api::new(number).get("/v1/jobs").await.is_ok());
             let started = tokio::time::timeout(Duration::from_secs(60), started).await;
@@ -118,13 +118,9 @@ impl Server {
         let log = File::options().create(true).append(true).open(self.dir.join("log"))?;
         // The server must not outlive a benchmark that is killed.
         let mut command = Command::new("setpriv");
-        command
-            .args(["--pdeathsig", "KILL", "nice", "-n", self.niceness])
-            .arg(&self.program)
-            .args(["agent", "-config"])
-            .arg(self.dir.join("agent.json"));
+        command.args(["--pdeathsig", "KILL"]).arg(&self.program).args(["agent", "-config"]).arg(self.dir.join("agent.json"));
         self.child = Some(command.stdout(log.try_clone()?).stderr(log).spawn().context("run setpriv")?);
-        Ok(())
+        self.quota.iter().try_for_each(|quota| quota.add(self.pid()))
     }
 
     /// Adds a target for scheduled snapshots, and reloads the configuration.

@@ -28,14 +28,20 @@ pub(crate) struct Fleet {
     pub(crate) newest: Newest,
     /// The runtimes of the lasting and the expendable nodes.
     runtimes: [Handle; 2],
+    /// The runtime of the lasting nodes' heartbeats. A real node has its own processor, so they must not wait for other nodes' work.
+    urgent: Handle,
     longest_stall_ms: Arc<AtomicU64>,
 }
 
 impl Fleet {
     pub(crate) fn new() -> Self {
         let (runtimes, longest_stall_ms) = (["nodes", "expendable"].map(spawn_runtime), Arc::<AtomicU64>::default());
-        runtimes[0].spawn(measure_stalls(longest_stall_ms.clone()));
-        Self { lasting: Vec::new(), expendable: Vec::new(), newest: Newest::default(), runtimes, longest_stall_ms }
+        let urgent = spawn_runtime("heartbeats");
+        for runtime in [&urgent, &runtimes[1]] {
+            runtime.spawn(async { raise_priority() });
+        }
+        urgent.spawn(measure_stalls(longest_stall_ms.clone()));
+        Self { lasting: Vec::new(), expendable: Vec::new(), newest: Newest::default(), runtimes, urgent, longest_stall_ms }
     }
 
     /// Joins and starts `count` nodes with room for `slots` allocations each, spread over the servers.
@@ -46,8 +52,10 @@ impl Fleet {
                 let (id, credentials) = join(&rpc_address(0), &api.join_token("client").await?, &fingerprint::name(number)).await?;
                 let status = Arc::new(Status { id: id.clone(), ..Status::default() });
                 let addresses = (number..number + servers).map(|server| rpc_address(server % servers)).collect();
-                let task = node::run(fingerprint::node(id, number, slots), credentials, addresses, status.clone(), self.newest.clone());
                 let is_expendable = number % 10 == 9;
+                let urgent = if is_expendable { &self.runtimes[1] } else { &self.urgent }.clone();
+                let node = fingerprint::node(id, number, slots);
+                let task = node::run(node, credentials, addresses, status.clone(), self.newest.clone(), urgent);
                 self.runtimes[usize::from(is_expendable)].spawn(task);
                 started.push((is_expendable, status));
             }
@@ -92,7 +100,7 @@ impl Fleet {
         poll(50, async || self.healthy().all(|node| node.has_stream.load(Relaxed))).await;
     }
 
-    /// The longest time that a ready node had to wait for the simulator, since the last call.
+    /// The longest time that a heartbeat had to wait for the simulator, since the last call.
     pub(crate) fn take_longest_stall(&self) -> Duration {
         Duration::from_millis(self.longest_stall_ms.swap(0, Relaxed))
     }
@@ -110,6 +118,13 @@ impl Fleet {
         };
         Ok(try_join_all((0..CONNECTIONS).map(count_share)).await?.into_iter().sum())
     }
+}
+
+/// Puts the calling thread ahead of the servers and the rest of the simulator.
+fn raise_priority() {
+    let thread = nix::unistd::gettid().to_string();
+    let output = std::process::Command::new("renice").args(["--priority", "-10", "--pid", &thread]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 async fn measure_stalls(longest_ms: Arc<AtomicU64>) {

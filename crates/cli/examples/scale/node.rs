@@ -23,6 +23,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    runtime::Handle,
     sync::{mpsc, watch},
     time::sleep,
 };
@@ -70,8 +71,9 @@ struct CatalogPosition {
     index: u64,
 }
 
-/// Runs the node forever. It prefers the first of `servers`.
-pub(crate) async fn run(node: Node, credentials: Credentials, servers: Vec<String>, status: Arc<Status>, newest: Newest) {
+/// Runs the node forever. It prefers the first of `servers`. Its heartbeats run on the runtime `urgent`, and so does its connection,
+/// because they open that.
+pub(crate) async fn run(node: Node, credentials: Credentials, servers: Vec<String>, status: Arc<Status>, newest: Newest, urgent: Handle) {
     let link = Link::new(Servers::new(Channels::new(Security::Tls(credentials.clone())), servers), node.id.clone());
     let (reporter, never) = (Reporter::default(), CancellationToken::new());
     let (registered, known) = (watch::Sender::new(false), watch::Sender::new(BTreeMap::new()));
@@ -85,9 +87,9 @@ pub(crate) async fn run(node: Node, credentials: Credentials, servers: Vec<Strin
     };
     tokio::spawn(link.clone().watch_desired(frames, known.subscribe(), registered.subscribe(), resend(), never.clone()));
     tokio::spawn(follow_catalog(link.clone(), registered.subscribe()));
-    tokio::spawn(poll_authorities(link.clone(), credentials));
+    urgent.spawn(poll_authorities(link.clone(), credentials));
     tokio::spawn(reporter.clone().run(link.clone(), never.clone()));
-    tokio::spawn(link.run_heartbeats(watch::channel(Arc::new(node)).1, resend(), (registered, lease), never));
+    urgent.spawn(link.run_heartbeats(watch::channel(Arc::new(node)).1, resend(), (registered, lease), never));
     let mut table = Table { allocs: BTreeMap::new(), known, reporter, status, newest };
     loop {
         tokio::select! {

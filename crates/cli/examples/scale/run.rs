@@ -36,7 +36,8 @@ impl Run {
     pub(crate) async fn start(options: Options) -> anyhow::Result<Self> {
         let Options { nodes, allocs, jobs, servers, .. } = options;
         println!("servers: {servers}, nodes: {nodes}, allocations: {allocs}, jobs: {jobs}");
-        let cluster = timeout(STEP_TIMEOUT, Cluster::start(&options.floe, servers)).await.context("start the servers")??;
+        let cluster =
+            timeout(STEP_TIMEOUT, Cluster::start(&options.floe, servers, options.server_percent)).await.context("start the servers")??;
         Ok(Self { options, cluster, fleet: Fleet::new(), job_version: 0, marked_down: 0, prober_runtime: spawn_runtime("prober") })
     }
 
@@ -72,7 +73,7 @@ impl Run {
         server_row("server memory, peak resident (MiB)", servers.iter().map(|server| server.memory_mib("VmHWM")));
         server_row("data directory (MiB)", servers.iter().map(Server::data_mib));
         seconds_row("simulator CPU", cpu_time(pid) - own_cpu);
-        seconds_row("simulator's longest stall", self.fleet.take_longest_stall());
+        seconds_row("longest stall of the heartbeats", self.fleet.take_longest_stall());
         row("simulator memory, anonymous (MiB)", format!("{:.0}", memory_mib(pid, "RssAnon")));
         prober::report(&reads.await?);
         let counted = timeout(STEP_TIMEOUT, async { self.fleet.count_marked_down(self.cluster.leader().await).await }).await;
