@@ -221,8 +221,8 @@ fn send(api: Api, job: &str, revision: u64) -> Result<Outcome, String> {
         // A removed server reports its removal to every caller.
         status if status >= 500 || body.contains("was removed") => match response.header("x-floe-reason") {
             Some("in-doubt") => Ok(Outcome::Unknown),
-            // A lagging server's error for a committed write has no reason, in any release.
-            _ if body.contains("it was committed as entry") => Ok(Outcome::Unknown),
+            // A lagging server's error for a committed write has no reason in the earlier releases.
+            _ if std::env::var_os("FLOE_OLDER_BUILD").is_some() && body.contains("it was committed as entry") => Ok(Outcome::Unknown),
             _ => Err(body),
         },
         status => panic!("{status}: {body}"),

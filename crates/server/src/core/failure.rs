@@ -103,13 +103,15 @@ impl From<ProposeError> for Failure {
 /// The machine-readable reason for a write that was not committed, or whose outcome is unknown.
 fn reason(error: &ProposeError) -> Option<Reason> {
     match error {
-        ProposeError::Timeout { .. } | ProposeError::OutcomeUnknown { .. } | ProposeError::Interrupted { .. } => Some(Reason::InDoubt),
+        ProposeError::Timeout { .. }
+        | ProposeError::OutcomeUnknown { .. }
+        | ProposeError::Interrupted { .. }
+        | ProposeError::Behind { .. } => Some(Reason::InDoubt),
         ProposeError::NotYetSupported { .. } => Some(Reason::AheadOfCluster),
         ProposeError::Unavailable { .. }
         | ProposeError::NotLeading { .. }
         | ProposeError::Overloaded { .. }
         | ProposeError::TooLarge { .. }
-        | ProposeError::Behind { .. }
         | ProposeError::Stopped { .. }
         | ProposeError::Encode { .. } => None,
     }
@@ -213,6 +215,7 @@ mod tests {
         };
         let after = std::time::Duration::from_secs(1);
         assert_eq!(header(ProposeError::Timeout { command: "x", after }).as_deref(), Some("in-doubt"));
+        assert_eq!(header(ProposeError::Behind { command: "x", index: 1, after }).as_deref(), Some("in-doubt"));
         assert_eq!(header(ProposeError::OutcomeUnknown { command: "x" }).as_deref(), Some("in-doubt"));
         assert_eq!(header(ProposeError::NotYetSupported { command: "x", needed: 2, present: 1 }).as_deref(), Some("ahead-of-cluster"));
         assert_eq!(header(ProposeError::NotLeading { command: "x" }), None);
