@@ -20,12 +20,12 @@ pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, Str
     Ok(warnings)
 }
 
-/// A node that is down counts, so that a database can be updated while it waits for one.
+/// A node that is down does not count, because a member cannot start there.
 fn lacks_nodes(job: &Job, group: &TaskGroup, cluster: &Cluster<'_>) -> Option<String> {
     let nodes = crate::mentions::nodes(job, cluster.state).count();
     (group.is_replicated_database() && (1..group.count() as usize).contains(&nodes)).then(|| {
         format!(
-            "group {:?} needs a node for each of its {} members, and the job's datacenters and node pool have {nodes}",
+            "group {:?} needs a node for each of its {} members, and the job's datacenters and node pool have {nodes} that are not down",
             group.name,
             group.count()
         )

@@ -189,7 +189,7 @@ impl Declaration<'_> {
 
     async fn keep_newer(&self, record: &Record) -> anyhow::Result<ExitCode> {
         output::line(format!("{KEEPS_NEWER}; to submit these: {SUBMIT_COMMAND}"));
-        self.withhold_all(record, "A server runs a generation from before the last deployment, which leaves jobs alone.").await?;
+        self.withhold_all(record, "A server runs a generation from before the last submission, which leaves jobs alone.").await?;
         Ok(ExitCode::SUCCESS)
     }
 

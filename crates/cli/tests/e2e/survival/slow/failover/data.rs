@@ -244,17 +244,17 @@ fn a_standby_that_is_forced_after_a_power_cut_has_the_rows_since_the_last_switch
         let former = shop.await_members();
         shop.sh("floe failover switchover db").ok();
         let primary = shop.await_members();
-        let (standby, name) = (3 - former - primary, |index: usize| shop.machines.all[index].agent.name());
+        let (other, name) = (3 - former - primary, |index: usize| shop.machines.all[index].agent.name());
         shop.sql("", "INSERT INTO t VALUES ('later')");
         let lagging = "SELECT count(*) FROM pg_stat_replication WHERE flush_lsn < pg_current_wal_lsn()";
         eventually("both standbys have the row", || (shop.sql("", lagging) == "0\n").then_some(()));
-        shop.machines.power_off(standby, &[]);
+        shop.machines.power_off(former, &[]);
         eventually("the job stops", || shop.sh("floe job stop -detach db").code.filter(|code| *code == 0));
-        shop.sh(&format!("floe node eligibility -disable {}; floe node eligibility -disable {}", name(former), name(primary))).ok();
-        shop.machines.boot(standby);
+        shop.sh(&format!("floe node eligibility -disable {}; floe node eligibility -disable {}", name(other), name(primary))).ok();
+        shop.machines.boot(former);
         shop.sh("floe job start -detach db").ok();
         eventually("the member is forced", || {
-            shop.sh(&format!("floe failover force -yes -node {} db", name(standby))).code.filter(|code| *code == 0)
+            shop.sh(&format!("floe failover force -yes -node {} db", name(former))).code.filter(|code| *code == 0)
         });
         assert_eq!(Vec::from_iter(shop.rows("")), ["later"]);
     });
