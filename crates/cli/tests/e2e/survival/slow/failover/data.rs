@@ -253,9 +253,19 @@ fn a_standby_that_is_forced_after_a_power_cut_has_the_rows_since_the_last_switch
         shop.sh(&format!("floe node eligibility -disable {}; floe node eligibility -disable {}", name(other), name(primary))).ok();
         shop.machines.boot(former);
         shop.sh("floe job start -detach db").ok();
-        eventually("the member is forced", || {
-            shop.sh(&format!("floe failover force -yes -node {} db", name(former))).code.filter(|code| *code == 0)
+        eventually("only the standby runs", || {
+            let allocs = shop.machines.all[other].agent.api().try_get("/v1/job/db/allocations?namespace=shop")?;
+            let running = Vec::from_iter(allocs.as_array()?.iter().filter(|alloc| alloc["ClientStatus"] == "running"));
+            let [only] = running[..] else { return None };
+            let query = format!("sleep 1; floe exec {} psql -U shop -c 'TABLE t' </dev/null", crate::api::id(only));
+            (only["DesiredStatus"] == "run" && shop.sh(&query).code == Some(0)).then_some(())
         });
+        // The node must not be marked down during an election.
+        super::faults::make_leader(shop, other);
+        // A clean stop would move its restart point to the later timeline.
+        shop.machines.power_off(former, &[]);
+        shop.sh_on(other, &format!("floe failover force -yes -node {} db", name(former))).ok();
+        shop.machines.boot(former);
         assert_eq!(Vec::from_iter(shop.rows("")), ["later"]);
     });
 }
