@@ -1,6 +1,6 @@
 """Decides whether each measure is level over the second half of the run, or within its bound."""
 
-from statistics import mean
+from statistics import mean, median
 
 from schedule import MONTH
 
@@ -28,8 +28,6 @@ BOUNDS = {
     "files: data/restic": (1000, "restic's cache has up to 768 directories, and a file for each kept snapshot"),
     "disk MiB: data/restic": (16, "the same"),
     "descriptors: caddy": (300, "an idle connection for each order since the boot, which Pebble does not close"),
-    "rows: volume_claims": (16_384, "MAX_RETAINED_CLAIMS; a rename adds one"),
-    "state KiB: volume_claims": (5000, "the same"),
     "files: data/snapshot.saving": (500, "hard links to the uploads, only while a snapshot is saved"),
     "disk MiB: data/snapshot.saving": (40, "the same"),
     "state KiB: apps": (256, "an app remembers its last 1,024 mounts, and a rename adds one"),
@@ -44,7 +42,22 @@ KEPT_EACH_MONTH = {
     "files: data/named_volumes": 3,
     "state KiB: nodes": 0.5,
     "state KiB: variables": 0.5,
+    # Each of the month's two renames retains one claim, and so does the purged app.
+    "rows: volume_claims": 3,
+    "state KiB: volume_claims": 1,
 }
+# By how much the last quarter's deploys may be slower than the first's: a share and seconds. A slow rise hides in the noise between two quarters.
+DEPLOY_RISE = (0.3, 0.2)
+
+
+def deploy_rise(seconds: dict[int, float]) -> str | None:
+    """Describes a rise from the first quarter of the run to the last. Medians ignore the first deploys, and those beside other work."""
+    ordered = [seconds[day] for day in sorted(seconds)]
+    if len(ordered) < MONTH:
+        return None
+    first, last = median(ordered[: len(ordered) // 4]), median(ordered[-(len(ordered) // 4) :])
+    share, amount = DEPLOY_RISE
+    return f"a deploy took {first:.2f} s in the first quarter, and {last:.2f} s in the last" if last > first * (1 + share) + amount else None
 
 
 def report(series: dict[str, dict[int, float]], days: int) -> list[str]:
@@ -60,7 +73,7 @@ def report(series: dict[str, dict[int, float]], days: int) -> list[str]:
         peak = max(values.values())
         kept = KEPT_EACH_MONTH.get(name, 0) * length / MONTH
         passes = means[3] <= means[2] * (1 + share) + amount + kept
-        result = ("level but for the data of purged apps" if kept else "level") if passes else "GROWS"
+        result = ("level but for what renamed and purged jobs leave" if kept else "level") if passes else "GROWS"
         if bound := BOUNDS.get(name):
             passes = peak <= bound[0]
             result = f"{'within' if passes else 'EXCEEDS'} {bound[0]:g}: {bound[1]}"
@@ -68,6 +81,8 @@ def report(series: dict[str, dict[int, float]], days: int) -> list[str]:
             print(f"{name:48}", *(f"{value:9.1f}" for value in [*means, peak]), "", result)
         if not passes and (bound or days >= MIN_DAYS):
             failed.append(name)
+    if rise := deploy_rise(series.get("deploy seconds", {})):
+        failed.append(rise)
     for kind, budget in BUDGETS.items():
         total = sum(max(values.values()) for name, values in series.items() if name.startswith(f"{kind}:") and "reboot" not in name)
         print(f"{kind}: the peaks add up to {total:.0f} of {budget}")
