@@ -94,7 +94,7 @@ impl Run {
 
     async fn idle(&mut self) {
         sleep(self.seconds(5)).await;
-        let (before, period) = (self.subject.cpu_time(), self.seconds(20));
+        let (before, period) = (self.subject.cpu_time(), self.seconds(60));
         sleep(period).await;
         self.record("idle CPU (ms per s)", milliseconds(self.subject.cpu_time() - before) / period.as_secs_f64());
         self.record_memory("idle memory", "MiB", self.subject.memory());
