@@ -137,11 +137,6 @@ impl Heartbeats {
         expired
     }
 
-    /// How many nodes are in their grace period, up to `limit`. A node renews at half its TTL, so each of them is seconds late.
-    pub fn overdue(&self, now: Timestamp, limit: usize) -> usize {
-        self.order.iter().take(limit).take_while(|(deadline, _)| *deadline < now.plus(self.timing.grace)).count()
-    }
-
     /// The number of watched nodes.
     pub fn len(&self) -> usize {
         self.deadlines.len()

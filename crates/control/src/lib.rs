@@ -56,7 +56,6 @@ pub mod garbage;
 pub mod heartbeat;
 pub mod keyring;
 pub mod multiregion;
-pub mod overload;
 pub mod periodic;
 mod release_gc;
 pub mod releases;

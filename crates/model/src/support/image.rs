@@ -146,7 +146,7 @@ fn volume(r: &mut Report, block: &Value) {
             "only \"single-node-multi-writer\" can be set, for a named volume of the node with a fixed name",
         );
         r.refuse_if(
-            options.get("chown").is_some_and(|value| !value.is_null() && !(value.is_boolean() && is_named)),
+            options.get("chown").is_some_and(|value| !(value.is_null() || value.is_boolean() && is_named)),
             "chown",
             "write true or false, for a named volume of the node",
         );

@@ -14,7 +14,6 @@ use floe_control::{
     clock::{ClockChange, ClockWatch},
     deadline,
     heartbeat::FAILOVER_TTL,
-    overload::Throttle,
     periodic::Launcher,
     stall::{ProgressGrace, STALL_THRESHOLD, StallAwareClock},
 };
@@ -51,7 +50,6 @@ pub(super) struct LeaderState {
     is_broker_paused: bool,
     heartbeats: Heartbeats,
     arrivals: HeartbeatInbox,
-    throttle: Throttle,
     rolling: UpdateSlots,
     idle_workers: VecDeque<(Arc<[JobType]>, oneshot::Sender<Delivery>)>,
     commands: mpsc::Sender<Command>,
@@ -105,7 +103,6 @@ impl LeaderState {
             is_broker_paused: false,
             heartbeats: Heartbeats::new(config.heartbeat),
             arrivals,
-            throttle: Throttle::default(),
             rolling: UpdateSlots::new(now),
             idle_workers: VecDeque::new(),
             commands,
@@ -139,7 +136,6 @@ impl LeaderState {
     fn extend_heartbeat_deadlines(&mut self, delay: Nanos) {
         self.reachable_at = self.reachable_at.max(self.clock.now().plus(delay.min(FAILOVER_TTL)));
         self.heartbeats.postpone(self.reachable_at);
-        self.throttle.note_delay(&self.heartbeats, delay.min(FAILOVER_TTL), self.clock.now());
     }
 
     /// Takes note that requests from clients have been waiting for `lag`. Heartbeats may be among them.
@@ -331,16 +327,12 @@ impl LeaderState {
         }
         let monotonic_now = self.monotonic_now();
         for _ in 0..self.idle_workers.len() {
-            if !self.throttle.allows(monotonic_now) {
-                return;
-            }
             let Some((types, reply)) = self.idle_workers.pop_front() else { return };
             if reply.is_closed() {
                 continue;
             }
             match self.broker.dequeue(&types, monotonic_now) {
                 Some(delivery) => {
-                    self.throttle.record_delivery(monotonic_now);
                     let (id, token) = (delivery.eval.id.clone(), delivery.token);
                     if reply.send(delivery).is_err() {
                         self.broker.nack(&id, token, monotonic_now);
@@ -365,9 +357,6 @@ impl LeaderState {
                     ..(*eval).clone()
                 }),
             }
-        }
-        if self.throttle.observe(&self.heartbeats, monotonic_now) {
-            tracing::warn!("the heartbeats of many nodes are late; scheduling slows down until they are on time");
         }
         self.check_nodes(view);
         evals.chunks(MAX_ENDED_EVALS).for_each(|evals| self.propose(Command::UpdateEvals { evals: evals.to_vec() }));
