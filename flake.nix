@@ -179,7 +179,7 @@
             pkgs.clippy
             pkgs.deadnix
             pkgs.nixfmt
-            pkgs.nodejs
+            (pkgs.nodejs_26 or pkgs.nodejs)
             pkgs.rust-analyzer
             pkgs.rustc
             pkgs.rustfmt

@@ -3,6 +3,8 @@
   lib,
   fetchurl,
   nodejs,
+  # An older nixpkgs builds the bundle with its default version.
+  nodejs_26 ? nodejs,
   runCommand,
   stdenv,
 }:
@@ -34,7 +36,7 @@ let
       tar --extract --file ${tarball} --strip-components 1 --directory ${path}
     '';
 in
-runCommand "floe-ui" { nativeBuildInputs = [ nodejs ]; } ''
+runCommand "floe-ui" { nativeBuildInputs = [ nodejs_26 ]; } ''
   cp -r ${../ui/src} src
   cp -r ${../ui/scripts} scripts
   cp ${../ui/package.json} package.json

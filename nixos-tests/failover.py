@@ -1,3 +1,6 @@
+import itertools
+
+
 def roles() -> dict[str, str]:
     (database,) = ask(one, "/v1/failover/db")
     return {member["NodeName"]: member["Role"] for member in database["Members"]}
@@ -44,5 +47,5 @@ with subtest("three reboots take the primary last, and lose no row"):
     wait_for("the writers go on", lambda: len(acknowledged()) > before)
     writes = acknowledged()
     t.assertEqual({row for _, row in writes} - set(sql("SELECT id FROM t").split()), set())
-    pauses = sorted(later[0] - earlier[0] for earlier, later in zip(writes, writes[1:]))
+    pauses = sorted(later[0] - earlier[0] for earlier, later in itertools.pairwise(writes))
     admin.log(f"{len(writes)} rows; the longest pauses took {pauses[-3:]} seconds")

@@ -15,7 +15,7 @@ STABLE_SECONDS = 15
 def read_api(server: Vm, path: str) -> typing.Any:
     status, text = server.execute(f"floe operator api {shlex.quote(path)} 2>&1 </dev/null")
     if status != 0:
-        raise Exception(f"{path}: {text}")
+        raise RuntimeError(f"{path}: {text}")
     return json.loads(text)
 
 
@@ -91,7 +91,7 @@ def choose_left_out(files: dict[str, list[Json]], plan: Json, nodes: list[Json])
     jobs = [job for file in files.values() for job in file]
     unknown = set(plan["skip"]) - {job["ID"] for job in jobs}
     if unknown:
-        raise Exception(f"skip names jobs that are not declared: {', '.join(sorted(unknown))}")
+        raise RuntimeError(f"skip names jobs that are not declared: {', '.join(sorted(unknown))}")
     reasons = {key_of(job): reason for job in jobs for reason in obstacles(job, plan, nodes)}
     links = [(key_of(job), "it shares a file with", key_of(other)) for file in files.values() for job in file for other in file]
     for job in jobs:
@@ -114,7 +114,7 @@ def require_skips(left_out: dict[str, str], jobs: list[Json], plan: Json) -> Non
         f"Correct them, or accept that they are not tested: skip = [ {names} ];",
     ]
     if plan["requires_skips"]:
-        raise Exception("\n".join(lines))
+        raise RuntimeError("\n".join(lines))
     log.warning("\n".join([*lines, "With flakeVersion in mkCluster, this fails the rehearsal."]))
 
 
@@ -189,7 +189,7 @@ def wait_until_healthy(server: Vm, jobs: list[Json], timeout_seconds: int) -> No
             stable_since = time.monotonic()
             if stable_since > deadline:
                 status, problems = server.execute("floe problems 2>&1")
-                raise Exception("\n".join([problems if status else "", f"The jobs are not healthy after {timeout_seconds} s:", *faults]))
+                raise RuntimeError("\n".join([problems if status else "", f"The jobs are not healthy after {timeout_seconds} s:", *faults]))
         time.sleep(1)
 
 

@@ -14,11 +14,17 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     # The binary needs the glibc of this image, 2.36, or a later one.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: git config --system --add safe.directory "$PWD"
       - run: ./dev dist
       - run: ./dev dist floe-cli
@@ -38,7 +44,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo build --locked --release -p floe --no-default-features
       - run: tools/package floe-cli target/release/floe target/archives
       - uses: actions/upload-artifact@v6

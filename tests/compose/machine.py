@@ -45,7 +45,7 @@ def expect(found: object, wanted: object, what: str) -> None:
 
 def sh(line: str, directory: Path = Path(), status: int = 0) -> str:
     command = ["timeout", "600", "sh", "-ec", line]
-    result = subprocess.run(command, cwd=directory, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    result = subprocess.run(command, cwd=directory, text=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
     if result.returncode != status:
         raise Failure(f"`{line}` exited with {result.returncode}:\n{result.stdout}")
     return result.stdout
@@ -150,7 +150,7 @@ def boot(work: Path, *arguments: str, program: str = "run") -> bool:
     }
     unshare = ["unshare", "--net", "--mount", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec", BOOT, "sh"]
     try:
-        return subprocess.run([*unshare, HERE / program, "--inside", *arguments], cwd=work, env=environment).returncode == 0
+        return subprocess.run([*unshare, HERE / program, "--inside", *arguments], cwd=work, env=environment, check=False).returncode == 0
     finally:
         eventually(lambda: remove_cgroups(f"{work.name}.slice"))
 

@@ -22,7 +22,7 @@ MANY = 5
 def run(floe: Path, arguments: list[str], directory: Path | None = None, port: int = 0) -> subprocess.CompletedProcess[str]:
     """Runs the CLI without the caller's environment, which may select a real cluster."""
     env = {"FLOE_CONTEXT": "none", "FLOE_ADDR": f"http://127.0.0.1:{port}"}
-    return subprocess.run([floe, *arguments], cwd=directory, env=env, input="", capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+    return subprocess.run([floe, *arguments], cwd=directory, env=env, input="", capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
 
 
 def commands(floe: Path, words: tuple[str, ...] = ()) -> Iterator[str]:

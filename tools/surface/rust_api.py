@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-TOKEN = re.compile(r"""//[^\n]*|/\*.*?\*/|b?r(\#*)".*?"\1|b?"(?:\\.|[^"\\])*"|b?'(?:\\.[^']*|[^'\\])'|'?\w+|::|->|=>|\S""", re.S)
+TOKEN = re.compile(r"""//[^\n]*|/\*.*?\*/|b?r(\#*)".*?"\1|b?"(?:\\.|[^"\\])*"|b?'(?:\\.[^']*|[^'\\])'|'?\w+|::|->|=>|\S""", re.DOTALL)
 CLOSING = {"(": ")", "[": "]", "{": "}"}
 KEYWORDS = ("use", "mod", "struct", "enum", "trait", "type", "impl", "fn", "const", "static")
 # The traits that each declaring macro implements.
@@ -22,7 +22,7 @@ MACROS = {
 class Token(str):
     """A word, a literal or a symbol. An opening bracket holds the tokens up to its closing bracket."""
 
-    inner: list["Token"]
+    inner: list[Token]
 
 
 def tokenize(source: str) -> list[Token]:
@@ -123,14 +123,14 @@ class Node:
     """A module or an item. Each of its facts is the text that follows its path."""
 
     name: str
-    parent: "Node | None" = None
+    parent: Node | None = None
     facts: set[str] = field(default_factory=set)
-    children: dict[str, "Node"] = field(default_factory=dict)
+    children: dict[str, Node] = field(default_factory=dict)
     imports: dict[str, list[str]] = field(default_factory=dict)
     globs: list[tuple[list[str], bool]] = field(default_factory=list)
     public: set[str] = field(default_factory=set)
 
-    def add(self, name: str, is_public: bool) -> "Node":
+    def add(self, name: str, is_public: bool) -> Node:
         self.public.update([name] * is_public)
         return self.children.setdefault(name, Node(name, self))
 

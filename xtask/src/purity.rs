@@ -24,7 +24,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("std::io::stdout", "writes to the terminal"),
     ("std::io::stderr", "writes to the terminal"),
     ("jiff::Timestamp::now", "reads a clock; take the time"),
-    ("jiff::Zoned::now", "reads a clock; take the time"),
+    ("jiff::ZonedDateTime::now", "reads a clock; take the time"),
 ];
 
 /// Plain data types that are allowed despite being in a forbidden module: addresses do no I/O.

@@ -23,7 +23,7 @@ impl AddressRange {
     /// The service's preferred address, then the fallbacks for collisions. Changing the hash would change every service's address.
     pub(crate) fn candidates(self, (name, namespace): &ServiceKey) -> impl Iterator<Item = Ipv4Addr> + use<> {
         let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        let hash = name.bytes().chain([b'.']).chain(namespace.as_str().bytes()).fold(0xcbf2_9ce4_8422_2325, fnv) >> 16;
+        let hash = name.bytes().chain(*b".").chain(namespace.as_str().bytes()).fold(0xcbf2_9ce4_8422_2325, fnv) >> 16;
         let count = u64::from(self.count);
         (0..count)
             .filter_map(move |step| u32::try_from((hash + step) % count).ok())

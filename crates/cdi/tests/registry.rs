@@ -152,6 +152,7 @@ kind: nvidia.com/gpu
         "devices": [{"name": "0", "containerEdits": {"deviceNodes": [{"path": "/dev/nvidia0", "major": 195, "fileMode": 438}]}}],
     });
     assert_eq!(floe_cdi::parse(yaml, Format::Yaml), parse(&json.to_string()));
+    assert_eq!(floe_cdi::parse(&yaml.replace("195", "\"195\""), Format::Yaml), parse(&json.to_string()));
     let parse_error = |text: &str| floe_cdi::parse(text, Format::Yaml).unwrap_err();
     for text in ["", "kind: x", "kind: [", "cdiVersion: 0.5.0\nkind: v.com/c\ndevices: []\nbelongsTo: me\n"] {
         let error = parse_error(text);

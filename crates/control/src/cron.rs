@@ -3,14 +3,11 @@
 pub mod dialect;
 
 use croner::{
-    CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday,
+    Cron,
     parser::{CronParser, FixedTimeRule},
 };
 use floe_model::{Timestamp, job::PeriodicConfig};
-use jiff::{
-    SignedDuration, Zoned,
-    tz::{AmbiguousOffset, TimeZone},
-};
+use jiff::{ZonedDateTime, tz::TimeZone};
 
 /// Maximum number of cron expressions per job.
 pub const MAX_CRONS: usize = 100;
@@ -54,17 +51,17 @@ impl Schedule {
     /// The first scheduled time after `time`.
     pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
         let start = self.local(time)?;
-        self.crons.iter().filter_map(|cron| cron.find_next_occurrence(&start, false).ok()?.timestamp()).min()
+        self.crons.iter().filter_map(|cron| timestamp(&cron.find_next_occurrence(&start, false).ok()?)).min()
     }
 
     /// The last scheduled time at or before `time`.
     pub fn latest_until(&self, time: Timestamp) -> Option<Timestamp> {
         let start = self.local(time)?;
-        self.crons.iter().filter_map(|cron| cron.find_previous_occurrence(&start, true).ok()?.timestamp()).max()
+        self.crons.iter().filter_map(|cron| timestamp(&cron.find_previous_occurrence(&start, true).ok()?)).max()
     }
 
-    fn local(&self, time: Timestamp) -> Option<LocalTime> {
-        Some(LocalTime(jiff::Timestamp::from_second(time.0 / NANOS_PER_SEC).ok()?.to_zoned(self.zone.clone())))
+    fn local(&self, time: Timestamp) -> Option<ZonedDateTime> {
+        Some(jiff::Timestamp::from_second(time.0 / NANOS_PER_SEC).ok()?.to_zoned_datetime(self.zone.clone()))
     }
 }
 
@@ -81,53 +78,11 @@ fn parse_cron(text: &str, normalize: fn(&str) -> String) -> Result<Cron, String>
     let pattern = if text.split_whitespace().count() == 6 { format!("0 {text}") } else { text.to_owned() };
     let parser = CronParser::builder().sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
     let cron = parser.parse(&normalize(&pattern)).map_err(|error| format!("invalid cron {text:?}: {error}"))?;
-    let epoch = LocalTime(jiff::Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC));
+    let epoch = jiff::Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC);
     cron.find_next_occurrence(&epoch, true).map_err(|_| format!("cron {text:?} never fires: no date matches it"))?;
     Ok(cron)
 }
 
-/// Adapts jiff 0.2 to croner, whose own adapter is for jiff 1.
-#[derive(Clone, Debug)]
-struct LocalTime(Zoned);
-
-impl LocalTime {
-    fn timestamp(&self) -> Option<Timestamp> {
-        self.0.timestamp().as_second().checked_mul(NANOS_PER_SEC).map(Timestamp)
-    }
-}
-
-impl CronDateTime for LocalTime {
-    fn to_civil(&self) -> CivilDateTime {
-        let time = &self.0;
-        let [month, day, hour, minute, second] =
-            [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(|n| u32::from(n.unsigned_abs()));
-        let date = CivilDate::from_parts_unchecked(time.year().into(), month, day);
-        CivilDateTime::new(date, CivilTime::from_parts_unchecked(hour, minute, second))
-    }
-
-    fn civil_weekday(&self) -> Weekday {
-        Weekday::from_days_from_sunday(self.0.weekday().to_sunday_zero_offset().unsigned_abs().into())
-    }
-
-    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
-        let [month, day, hour, minute, second] =
-            [civil.month(), civil.day(), civil.hour(), civil.minute(), civil.second()].map(|n| i8::try_from(n).unwrap_or(i8::MAX));
-        let year = i16::try_from(civil.year()).map_err(|_| CronError::InvalidDate)?;
-        let time = jiff::civil::DateTime::new(year, month, day, hour, minute, second, 0).map_err(|_| CronError::InvalidDate)?;
-        let zoned = self.0.time_zone().to_ambiguous_zoned(time);
-        let local = |time: Result<Zoned, jiff::Error>| time.map(LocalTime).map_err(|_| CronError::InvalidTime);
-        Ok(match zoned.offset() {
-            AmbiguousOffset::Unambiguous { .. } => Resolution::Single(local(zoned.earlier())?),
-            AmbiguousOffset::Fold { .. } => Resolution::Ambiguous(local(zoned.clone().earlier())?, local(zoned.later())?),
-            AmbiguousOffset::Gap { .. } => Resolution::Gap,
-        })
-    }
-
-    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
-        self.0.checked_add(SignedDuration::from_secs(seconds)).ok().map(LocalTime)
-    }
-
-    fn cmp_instant(&self, other: &Self) -> std::cmp::Ordering {
-        self.0.cmp(&other.0)
-    }
+fn timestamp(time: &ZonedDateTime) -> Option<Timestamp> {
+    time.timestamp().as_second().checked_mul(NANOS_PER_SEC).map(Timestamp)
 }

@@ -128,6 +128,7 @@ pub fn server_config(certificate: &Path, key: &Path) -> Result<ServerConfig, Str
     Ok(tls)
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but the other provider needs a large C build")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -36,7 +36,7 @@ impl Proxies {
         if url.is_empty() || self.bypasses(target) {
             return Ok(None);
         }
-        let proxy = Matcher::builder().all(url).build().intercept(target);
+        let proxy = Matcher::builder().all(url).build_lossy().intercept(target);
         let proxy = proxy.filter(|proxy| matches!(proxy.uri().scheme_str(), Some("http" | "https" | "socks5" | "socks5h")));
         proxy.map(Some).ok_or_else(|| format!("{variable} is not a proxy URL: use http://, https:// or socks5://[USER:PASSWORD@]HOST:PORT"))
     }
@@ -52,7 +52,7 @@ impl Proxies {
         let entries: Vec<&str> = entries.collect();
         target.host().is_some_and(is_loopback)
             || entries.contains(&"*")
-            || Matcher::builder().all("proxy.invalid").no(entries.join(",")).build().intercept(target).is_none()
+            || Matcher::builder().all("proxy.invalid").no(entries.join(",")).build_lossy().intercept(target).is_none()
     }
 }
 

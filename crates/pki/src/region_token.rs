@@ -78,7 +78,7 @@ impl FromStr for RegionToken {
     /// Ignores surrounding white space.
     fn from_str(text: &str) -> Result<Self, RegionTokenError> {
         let body = text.trim().strip_prefix(PREFIX).ok_or(RegionTokenError::NotAToken)?;
-        Some(body).filter(|_| text.len() <= MAX_REGION_TOKEN_BYTES).and_then(Self::decode).ok_or(RegionTokenError::Damaged)
+        (text.len() <= MAX_REGION_TOKEN_BYTES).then_some(body).and_then(Self::decode).ok_or(RegionTokenError::Damaged)
     }
 }
 

@@ -24,6 +24,7 @@ pub fn server_name() -> ServerName<'static> {
 }
 
 /// The ring provider, regardless of the process default.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but the other provider needs a large C build")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -35,7 +35,7 @@ impl Allocator {
     /// To be called by each new thread of a pool. mimalloc takes about 500 KiB per thread, and a burst of tasks starts hundreds, so only
     /// the first ones use it.
     pub fn thread_started() {
-        IS_EXCLUDED.set(FREE_HEAPS.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_err());
+        IS_EXCLUDED.set(FREE_HEAPS.try_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_err());
     }
 
     /// The counterpart of [`Allocator::thread_started`].

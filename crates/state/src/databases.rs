@@ -127,7 +127,7 @@ impl State {
         self.claims_on(&volume.key()).iter().find_map(|claim| {
             let key = self.declared_database(&claim.job_key(), &claim.task_group)?;
             let is_member = self.member_claims(&key).any(|own| own.id == claim.id);
-            Some((key, alloc_index(&claim.alloc_name)?)).filter(|_| is_member)
+            is_member.then_some((key, alloc_index(&claim.alloc_name)?))
         })
     }
 

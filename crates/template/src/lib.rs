@@ -158,7 +158,7 @@ pub fn render_on(machine: &Machine, source: &str, options: &RenderOptions, value
     }
     let mut output = None;
     match result {
-        Ok(rendered) => output = Some(rendered).filter(|_| session.missing.is_empty()),
+        Ok(rendered) => output = session.missing.is_empty().then_some(rendered),
         // A placeholder for a missing value can cause spurious errors, so ignore errors while values are missing. A denied read is always
         // reported.
         Err(_) if !session.missing.is_empty() && !session.denied => {}

@@ -71,7 +71,7 @@ def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
 def store(script: str, file: Path) -> dict[str, Any]:
     """Runs a route. Returns the fields of the job that floe stored, or the failure, and purges the job."""
     environment = {**os.environ, "NOMAD": sys.argv[1], "SUBMIT": sys.argv[2], "FILE": str(file), "CHECKPOINT_DISABLE": "1"}
-    result = subprocess.run(script, shell=True, env=environment, text=True, capture_output=True)
+    result = subprocess.run(script, shell=True, env=environment, text=True, capture_output=True, check=False)
     output = result.stdout + result.stderr
     fields: dict[str, Any] = {"failure": " ".join(output.split())}
     if result.returncode == 0:

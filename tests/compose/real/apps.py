@@ -3,7 +3,6 @@
 import shlex
 
 from machine import HERE, expect
-
 from real.project import Floe, contains
 
 DJANGO = HERE.parents[1] / "examples/django"

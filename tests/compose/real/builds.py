@@ -4,7 +4,6 @@ import platform
 from pathlib import Path
 
 from machine import REGISTRY, eventually, expect
-
 from real.project import Floe, contains
 
 

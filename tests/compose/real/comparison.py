@@ -5,7 +5,6 @@ from collections.abc import Callable
 from fnmatch import fnmatchcase
 
 from machine import HERE, Failure, eventually, expect, sh
-
 from real.project import Docker, Floe, contains
 
 PAGE = HERE.parents[1] / "docs/reference/docker-differences.md"
@@ -78,7 +77,7 @@ def changes(project: Docker | Floe) -> Facts:
 def listed(heading: str) -> list[str]:
     """The patterns in the last column of the page's section."""
     section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return [pattern for cell in re.findall(r"([^|]*)\|$", section, re.M) for pattern in re.findall("`(.+?)`", cell)]
+    return [pattern for cell in re.findall(r"([^|]*)\|$", section, re.MULTILINE) for pattern in re.findall("`(.+?)`", cell)]
 
 
 def compare(name: str, observe: Callable[[Docker | Floe], Facts], heading: str) -> None:

@@ -5,7 +5,6 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from machine import api, eventually, expect, sh, start_caddy
-
 from real.project import Floe, contains
 
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 TOOL = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(TOOL))
-from releases import Release, load, lost, violations  # noqa: E402
-from rust_api import Api  # noqa: E402
+from releases import Release, load, lost, violations
+from rust_api import Api
 
 OPENAPI = "crates/server/src/http/openapi.json"
 # A file, a pattern, its replacement, and the start of a fact that is lost.
@@ -65,7 +65,7 @@ class Breaks(unittest.TestCase):
 
     def test_each_kind_of_break_is_reported(self):
         tree, root = Path(self.enterContext(tempfile.TemporaryDirectory())), TOOL.parents[1]
-        for name in "crates/api crates/model crates/server/src/http docs/reference examples hosts modules nix nixos-tests templates".split():
+        for name in ["crates/api", "crates/model", "crates/server/src/http", "docs/reference", "examples", "hosts", "modules", "nix", "nixos-tests", "templates"]:
             shutil.copytree(root / name, tree / name)
         for name in ("flake.nix", "Cargo.toml"):
             shutil.copy(root / name, tree)
@@ -77,7 +77,7 @@ class Breaks(unittest.TestCase):
         wrapper = tree / "floe"
         wrapper.write_text(f'#!/bin/sh\nPATH={Path(shutil.which("sed")).parent}\ncase "$*" in\n{cases}*) exec {FLOE} "$@" ;;\nesac\n')
         wrapper.chmod(0o755)
-        result = subprocess.run([sys.executable, "-B", TOOL, wrapper, "--tree", tree], stdout=subprocess.PIPE, text=True)
+        result = subprocess.run([sys.executable, "-B", TOOL, wrapper, "--tree", tree], stdout=subprocess.PIPE, text=True, check=False)
         self.assertEqual(result.returncode, 1)
         self.assertEqual([fact for *_, fact in EDITS + WRAPPED if f"): {fact}" not in result.stdout], [])
         self.assertEqual(re.findall(".*ParameterizedJobConfig.*", result.stdout), [])

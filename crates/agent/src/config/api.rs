@@ -25,7 +25,7 @@ pub(crate) enum ApiTls {
 /// Reads the remote API settings; `None` if the API is on loopback only.
 pub(super) fn configured(file: &ConfigFile, machine: &Machine, (acl, server): (bool, bool)) -> anyhow::Result<Option<Api>> {
     let (address, tls) = (&file.addresses.http, &file.tls);
-    let files = [&tls.cert_file, &tls.key_file].map(|path| Some(PathBuf::from(path)).filter(|_| !path.is_empty()));
+    let files = [&tls.cert_file, &tls.key_file].map(|path| (!path.is_empty()).then(|| PathBuf::from(path)));
     if address.is_empty() {
         if tls.http == Some(true) || files != [None, None] {
             bail!("tls.http, tls.cert_file and tls.key_file apply to remote callers, but the API is on loopback only: set addresses.http");

@@ -144,6 +144,7 @@ fn local_token_file(url: &Url) -> Option<PathBuf> {
 }
 
 /// TLS configuration without trust roots, for plain HTTP. The HTTP library requires one.
+#[expect(deprecated, reason = "the provider of floe-pki")]
 fn empty_tls_config() -> Result<ClientConfig, String> {
     let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider())).with_safe_default_protocol_versions();
     Ok(tls.map_err(|e| e.to_string())?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())

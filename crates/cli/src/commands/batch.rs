@@ -36,7 +36,7 @@ pub(super) async fn force(client: &ApiClient, args: &LaunchArgs) -> anyhow::Resu
     let response = client.force_periodic_job(&id).await?;
     if args.detach && !args.wait {
         let nomad = View::line(format!("Force periodic successful\nEvaluation ID: {}", response.eval_id));
-        return Ok(View::either(launched("Launched Job ID", &response, args), nomad).print());
+        return Ok(View::either(launched("Launched Job ID", &response, args), nomad).finish());
     }
     follow(client, "Launched Job ID", &response, args).await
 }

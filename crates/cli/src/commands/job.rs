@@ -48,7 +48,7 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
     }
     let source = source::only(&sources, "-output")?;
     if !source.is_built {
-        return as_json(source.job.clone()).map(View::print);
+        return as_json(source.job.clone()).map(View::finish);
     }
     let client = job_client(&client(global)?, &source.job);
     block_on(async { as_json(source.resolved_job(&client, Transfer::Skip).await?) })

@@ -81,7 +81,7 @@ pub(super) fn select(global: &mut Global, command: &Command) -> anyhow::Result<(
     if global.named_app.as_ref().is_some_and(|own| is_warned_of_source(command, own))
         && let Ok(client) = client(global)
     {
-        block_on(async {
+        let _success = block_on(async {
             other_source::warn(global, &client).await;
             Ok(())
         })?;

@@ -35,7 +35,7 @@ pub(super) async fn scale(client: &ApiClient, args: &JobScaleArgs) -> anyhow::Re
         progress.format_done(&format!("group {group:?} of job {id:?} scaled to {count} (job modify index {})", response.job_modify_index));
     if args.detach {
         let floe = View::line(done).then(View::line(format!("evaluation id: {eval}")).when(!eval.is_empty()));
-        return Ok(View::either(floe, View::line(format!("Job scale successful\nEvaluation ID: {eval}"))).print());
+        return Ok(View::either(floe, View::line(format!("Job scale successful\nEvaluation ID: {eval}"))).finish());
     }
     progress.println(&done);
     Ok(if eval.is_empty() { ExitCode::SUCCESS } else { Monitor::new(client, &id, args.verbose, &mut progress).follow(&eval).await?.into() })

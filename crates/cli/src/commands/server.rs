@@ -79,12 +79,12 @@ mod tests {
             let config = KekConfig { active: true, provider: Provider::File { path: path.clone() } };
             Keks::load(vec![config], None).unwrap().ids()
         };
-        keyring_key(Some(&path)).unwrap();
+        assert_eq!(keyring_key(Some(&path)).unwrap(), ExitCode::SUCCESS);
         let original = ids();
         let error = keyring_key(Some(&path)).unwrap_err().to_string();
         assert!(error.contains("already exists") && ids() == original, "{error}");
         std::fs::remove_file(&path).unwrap();
-        keyring_key(Some(&path)).unwrap();
+        assert_eq!(keyring_key(Some(&path)).unwrap(), ExitCode::SUCCESS);
         assert_ne!(ids(), original);
     }
 }

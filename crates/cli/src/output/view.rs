@@ -170,8 +170,15 @@ impl View {
         views.into_iter().reduce(|all, next| all.then(next.spaced())).unwrap_or_default()
     }
 
-    /// Prints the view in the layout of this process, and returns its exit code.
-    pub(crate) fn print(self) -> ExitCode {
+    /// Prints a command's last view, and returns its exit code.
+    pub(crate) fn finish(self) -> ExitCode {
+        let code = self.code;
+        self.print();
+        code
+    }
+
+    /// Prints the view in the layout of this process.
+    pub(crate) fn print(self) {
         for (sink, text) in Layout::current().render(&self) {
             match sink {
                 Sink::Value if !super::is_terminal() => super::raw(format!("{text}\n").as_bytes()),
@@ -181,7 +188,6 @@ impl View {
                 Sink::Warning => super::warning(&text),
             }
         }
-        self.code
     }
 
     /// The texts in the layout of this process, for a caller that prints them itself and escapes them.
@@ -198,6 +204,6 @@ impl FromIterator<Self> for View {
 
 impl Termination for View {
     fn report(self) -> ExitCode {
-        self.print()
+        self.finish()
     }
 }

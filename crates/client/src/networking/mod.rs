@@ -50,7 +50,7 @@ pub(crate) async fn monitor(host: Arc<Host>, registry: Registry, service_problem
 async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<String>) {
     let (mut resolved, mut interfaces) = (ResolvedNetworks::new(), Vec::new());
     let mut update_ports_until = 0;
-    for check in 0.. {
+    for check in 0..u64::MAX {
         if check % CHECKS_PER_ADDRESS_SCAN == 0
             && let Some((found, default)) = scan(host.clone()).await
         {

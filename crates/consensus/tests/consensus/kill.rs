@@ -41,7 +41,7 @@ fn child() {
         let proposers = (0..PROPOSERS).map(|proposer| {
             let (server, round) = (server.clone(), round.clone());
             tokio::spawn(async move {
-                for n in 0_u64.. {
+                for n in 0..u64::MAX {
                     let id = format!("{round}.{proposer}.{n}");
                     let done = server.propose(register_node(&id)).await.unwrap();
                     let line = format!("ack {} {id}\n", done.index);

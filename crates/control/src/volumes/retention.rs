@@ -1,11 +1,11 @@
 //! Which backups have expired. The rules are those of `restic forget`, applied to each history and to whole sets.
 
 use floe_model::{Timestamp, backup_policy::BackupPolicy, volume_operation::VolumeSet};
-use jiff::{Zoned, tz::TimeZone};
+use jiff::{ZonedDateTime, tz::TimeZone};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maps a local time to its hour, day, week, month or year.
-type Period = fn(&Zoned) -> (i16, i16, i8);
+type Period = fn(&ZonedDateTime) -> (i16, i16, i8);
 
 /// A complete backup.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,9 @@ fn expired<'a>(policy: &BackupPolicy, backups: &[(&'a str, Timestamp)], now: Tim
         (policy.keep_yearly, |t| (t.year(), 0, 0)),
     ];
     for (limit, period) in periods {
-        let local = |time: Timestamp| jiff::Timestamp::from_nanosecond(time.0.into()).ok().map(|time| period(&time.to_zoned(zone.clone())));
+        let local = |time: Timestamp| {
+            jiff::Timestamp::from_nanosecond(time.0.into()).ok().map(|time| period(&time.to_zoned_datetime(zone.clone())))
+        };
         let mut seen = BTreeSet::new();
         kept.extend(backups.iter().filter(|(_, time)| seen.insert(local(*time))).take(count(limit)).map(|(id, _)| *id));
     }

@@ -1,7 +1,7 @@
 //! Functions on RFC 3339 timestamps. None of them reads the clock.
 
 use jiff::{
-    Timestamp, Zoned,
+    Timestamp, ZonedDateTime,
     fmt::strtime,
     tz::{Offset, TimeZone},
 };
@@ -11,7 +11,7 @@ use super::{Call, FnResult, Function, ValueError, function};
 pub(super) const FUNCTIONS: &[Function] = &[function("formatdate", 2, 2, format_date), function("timeadd", 2, 2, time_add)];
 
 /// Parses a timestamp, keeping its UTC offset.
-fn parse_timestamp(text: &str) -> Result<Zoned, ValueError> {
+fn parse_timestamp(text: &str) -> Result<ZonedDateTime, ValueError> {
     let invalid = || {
         ValueError::Message(format!("{} is not a timestamp: write for example \"2024-05-01T12:00:00Z\"", crate::diagnostic::quoted(text)))
     };
@@ -27,7 +27,7 @@ fn parse_timestamp(text: &str) -> Result<Zoned, ValueError> {
         let seconds = hours.parse::<i32>().map_err(|_| invalid())? * 3_600 + minutes.parse::<i32>().map_err(|_| invalid())? * 60;
         Offset::from_seconds(if sign == "-" { -seconds } else { seconds }).map_err(|_| invalid())?
     };
-    Ok(timestamp.to_zoned(TimeZone::fixed(offset)))
+    Ok(timestamp.to_zoned_datetime(TimeZone::fixed(offset)))
 }
 
 fn time_add(c: &Call<'_>) -> FnResult {
@@ -38,7 +38,7 @@ fn time_add(c: &Call<'_>) -> FnResult {
     c.make_text(strftime(&sum, "%Y-%m-%dT%H:%M:%S")? + &zone)
 }
 
-fn strftime(at: &Zoned, format: &str) -> Result<String, ValueError> {
+fn strftime(at: &ZonedDateTime, format: &str) -> Result<String, ValueError> {
     strtime::format(format, at).map_err(|e| ValueError::Message(format!("cannot format the timestamp: {e}")))
 }
 

@@ -194,6 +194,7 @@ fn acceptor() -> TlsAcceptor {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/tls");
     let certificate = CertificateDer::from_pem_file(dir.join("server.pem")).unwrap();
     let key = PrivateKeyDer::from_pem_file(dir.join("server.key")).unwrap();
+    #[expect(deprecated, reason = "the provider of floe-pki")]
     let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     TlsAcceptor::from(Arc::new(config.with_no_client_auth().with_single_cert(vec![certificate], key).unwrap()))

@@ -322,14 +322,14 @@ async fn tls12_is_rejected_by_either_end() {
     let ca = new_cluster();
     let (key, ours) = (Keypair::generate(), agent(&ca, "server-1", Role::Server));
     let chain = vec![certify(&ca, &key, "one", Role::Server), ca.certificate().clone()];
-    let old_server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let old_server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
         .with_no_client_auth()
         .with_cert_resolver(fixed_cert(chain, &key));
     let (_, server_end) = handshake(ours.client_config(), Arc::new(old_server)).await;
     assert!(server_end.err().unwrap().to_string().contains("Tls12NotOffered"));
-    let old_client = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let old_client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
         .with_root_certificates(rustls::RootCertStore::empty())
@@ -372,9 +372,14 @@ fn fixed_cert(chain: Vec<CertificateDer<'static>>, key: &Keypair) -> Arc<FixedCe
     Arc::new(FixedCert(Arc::new(CertifiedKey::new(chain, key))))
 }
 
+#[expect(deprecated, reason = "the provider of floe-pki")]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// A server configuration built without floe's code.
 fn custom_server(chain: Vec<CertificateDer<'static>>, key: &Keypair) -> Arc<ServerConfig> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -227,7 +227,7 @@ fn oci_config(
         .process(process(spec, identity)?)
         .linux(linux(spec, cgroup, nodes, user_namespace)?)
         .build()?;
-    oci_config.set_hostname(Some(spec.container_hostname()).filter(|_| !spec.host_namespaces.uts));
+    oci_config.set_hostname((!spec.host_namespaces.uts).then(|| spec.container_hostname()));
     Ok(oci_config)
 }
 

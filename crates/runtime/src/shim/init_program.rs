@@ -122,7 +122,7 @@ pub(super) fn exec(program: Pid, link: RawFd, ready: RawFd) -> io::Result<Infall
         Errno::result(unsafe { libc::fcntl(fd, libc::F_SETFD, 0) })?;
     }
     SigSet::all().thread_block()?;
-    Ok(fexecve::<_, _, &CStr>(&file, &[NAME], &[])?)
+    fexecve::<_, _, &CStr>(&file, &[NAME], &[]).map_err(Into::into)
 }
 
 /// Wraps code in a static executable with a single segment (elf(5)).

@@ -210,7 +210,7 @@ fn own_pid() -> i32 {
 
 fn run_task(spec: &TaskSpec, dir: &Path, cgroup: &Cgroup, ready: &mut Option<OwnedFd>) -> Result<ExitStatus, StartError> {
     let signals = supervise::block_signals()?;
-    let (mut output, stdout, stderr) = output::open(&spec.logs, Some(dir).filter(|_| spec.driver == Driver::External))?;
+    let (mut output, stdout, stderr) = output::open(&spec.logs, (spec.driver == Driver::External).then_some(dir))?;
     spec.options.journal.iter().try_for_each(|journal| output.copy_to(journal))?;
     cgroup.create()?;
     cgroup.set_cpus(&spec.resources.cpus)?;

@@ -103,6 +103,7 @@ impl Fake {
     pub fn start_tls(ip: IpAddr) -> Fake {
         let chain = CertificateDer::pem_slice_iter(CERTIFICATE.as_bytes()).map(Result::unwrap).collect();
         let key = PrivateKeyDer::from_pem_slice(PRIVATE_KEY.as_bytes()).unwrap();
+        #[expect(deprecated, reason = "the provider of floe-pki")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         Self::run(ip, Some(Arc::new(config.with_no_client_auth().with_single_cert(chain, key).unwrap()).into()))

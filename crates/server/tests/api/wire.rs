@@ -93,6 +93,7 @@ async fn head_is_get_without_the_body() {
     let base = format!("http://{}", listener.address);
     let serving = floe_server::serve(listener, world.router.clone(), floe_rpc::Acceptor::new(floe_rpc::Security::Plain));
     // reqwest needs a crypto provider even without TLS.
+    #[expect(deprecated, reason = "the provider of floe-pki")]
     let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     for (path, status) in [("/v1/job/web", 200), ("/v1/jobs", 200), ("/v1/job/nope", 404)] {

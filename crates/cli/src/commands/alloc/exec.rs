@@ -53,7 +53,7 @@ pub(crate) async fn action(client: &ApiClient, args: &JobActionArgs) -> anyhow::
     let Some(action) = &args.action else {
         let all =
             table(["Action", "Task Group", "Task"], client.job_actions(&job).await?, |a| row![a.name, a.task_group_name, a.task_name]);
-        return Ok(all.or(format!("Job {job:?} has no actions")).print());
+        return Ok(all.or(format!("Job {job:?} has no actions")).finish());
     };
     let terminal = wants_terminal(&args.talk)?;
     let mut query = vec![("action", action.clone()), ("tty", terminal.to_string())];

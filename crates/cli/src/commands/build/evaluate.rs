@@ -95,7 +95,7 @@ pub(in crate::commands) fn build(global: &Global, request: &BuildRequest<'_>) ->
 /// The Nix system of most nodes.
 fn cluster_system(global: &Global) -> anyhow::Result<String> {
     let (client, mut architectures) = (client(global)?, Vec::new());
-    block_on(async {
+    let _success = block_on(async {
         architectures = architecture::of_nodes(&client).await?;
         Ok(ExitCode::SUCCESS)
     })?;

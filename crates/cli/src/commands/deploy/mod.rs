@@ -128,7 +128,7 @@ fn announce(global: &Global, args: &DeployArgs) -> anyhow::Result<String> {
     let verb = if args.dry_run { "Planning for" } else { "Deploying to" };
     crate::output::line(format!("{verb} {target}"));
     // Without the cluster, the build could take long and be for the wrong system.
-    block_on(async {
+    let _success = block_on(async {
         match client.call(endpoint::UploadArchitectures, &[], &()).await {
             Err(error @ ApiError::Unreachable { .. }) => Err(error.into()),
             // Other errors are reported by the request that needs the response.

@@ -168,7 +168,7 @@ impl Deploy<'_> {
         let detail = if args.verbose { Detail::Verbose } else { Detail::Brief };
         Ok(Attempt::Ended(if args.detach {
             release::way_back(client, &release).await.into_iter().for_each(output::line);
-            release::detached(client, &release).print()
+            release::detached(client, &release).finish()
         } else {
             release::follow(client, release, detail, &unchanged, report).await?
         }))

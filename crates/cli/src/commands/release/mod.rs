@@ -111,7 +111,7 @@ pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Re
     output::line("Data is not rolled back: no migration runs, and volumes and the keys of floe var set stay as they are.");
     ensure!(args.yes || confirm(&format!("Restore release {number}{}?", summary::of_commit(&planned.release)))?, "cancelled");
     let release = send(&RepeatRequest { number, dry_run: false, ..request }).await?.release;
-    if args.detach { Ok(detached(client, &release).print()) } else { follow(client, release, Detail::Brief, &[], Report::default()).await }
+    if args.detach { Ok(detached(client, &release).finish()) } else { follow(client, release, Detail::Brief, &[], Report::default()).await }
 }
 
 /// What is printed in place of following a release.

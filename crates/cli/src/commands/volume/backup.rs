@@ -40,7 +40,7 @@ pub(super) async fn backup(client: &ApiClient, args: &VolumeBackupArgs) -> anyho
         match client.call(endpoint::BackUpVolume, &[], &request).await {
             Ok(response) => started.push(response.value),
             Err(error) => {
-                operation::started(client, &started, VolumeWaitArgs { detach: true, ..args.wait }).await?;
+                let _detached = operation::started(client, &started, VolumeWaitArgs { detach: true, ..args.wait }).await?;
                 return Err(start_error(error));
             }
         }

@@ -52,7 +52,7 @@ impl Moves<'_> {
                         output::warning(
                             "only some of the moves have started; those that would separate the volumes of an allocation will fail",
                         );
-                        operation::started(client, &started, VolumeWaitArgs { detach: true, ..wait }).await?;
+                        let _detached = operation::started(client, &started, VolumeWaitArgs { detach: true, ..wait }).await?;
                     }
                     return Err(start_error(error).context(format!("move volume {:?}", request.volume.name)));
                 }
