@@ -143,6 +143,21 @@ fn foreign_jobs_are_untouched_and_failures_are_isolated() {
 }
 
 #[test]
+fn a_run_by_hand_warns_that_the_job_loses_its_owner() {
+    world(|world| {
+        let _agent = world.start_agent("n1");
+        declare(world, "a.json", &service("a", "exec sleep 10000"));
+        reconcile(world, &[]).ok();
+        let file = world.dir().join("jobs/a.json");
+        let warns = |command: &[&str]| {
+            let outcome = world.floe(&[&["job"], command, &[file.to_str().unwrap()]].concat());
+            format!("{}{}", outcome.stdout, outcome.stderr).contains("is declared by \"me\"")
+        };
+        assert_eq!([warns(&["plan"]), warns(&["run", "-detach"]), warns(&["run", "-detach"])], [true, true, false]);
+    });
+}
+
+#[test]
 fn waits_for_the_cluster_and_reports_a_timeout() {
     world(|world| {
         declare(world, "a.json", &service("a", "exec sleep 10000").copies(0));

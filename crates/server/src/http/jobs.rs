@@ -13,7 +13,7 @@ use floe_api::types::{
     JobDeregisterResponse, JobListStub, JobRegisterRequest, JobRegisterResponse, JobValidateRequest, JobValidateResponse,
     JobVersionsResponse, JobsParseRequest,
 };
-use floe_model::{EvalId, Job, JobKey, Namespace, TaskGroup, acl::Capability, wire};
+use floe_model::{EvalId, Job, JobKey, Namespace, TaskGroup, acl::Capability, declared::owner_of, wire};
 use floe_state::{Change, Command, Outcome, State, Table, command::RegisterJob, rollout::RolloutChange};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -96,6 +96,7 @@ pub(super) async fn register(ctx: &Ctx, path_id: Option<String>) -> Result<Reply
     warnings.extend(admitted);
     if let Some(stored) = ctx.server()?.view().job(&requested.key()) {
         warnings.extend(multiregion::removed_block(&requested, stored));
+        warnings.extend(lost_owner(&requested, stored));
     }
     let written = ctx.write(Command::RegisterJob(command)).await?;
     let response = register_response(ctx, &requested, written, warnings)?;
@@ -144,6 +145,12 @@ pub(super) fn register_response(
         index,
         regions: Vec::new(),
     })
+}
+
+/// Warns that a job from an inventory or `floe job reconcile` is replaced by one without an owner, as in a fix by hand.
+pub(super) fn lost_owner(requested: &Job, stored: &Job) -> Option<String> {
+    let owner = owner_of(&stored.meta).filter(|_| owner_of(&requested.meta).is_none())?;
+    Some(format!("the job is declared by {owner:?}, which can no longer update it after this change"))
 }
 
 /// Warns about scaled groups whose current count differs from the count in the submitted job.

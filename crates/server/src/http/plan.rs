@@ -25,8 +25,11 @@ pub(super) async fn plan(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         warnings.extend(jobs::unknown_field_warnings(&decoded.unknown));
         return Box::pin(multiregion::plan(ctx, job, diff, warnings)).await;
     }
-    if let Some(stored) = ctx.server()?.view().job(&job.key()).filter(|stored| stored.multiregion.is_some()) {
-        warnings.extend(multiregion::removed_block(&Job { region: stored.region.clone(), ..job.clone() }, stored));
+    if let Some(stored) = ctx.server()?.view().job(&job.key()) {
+        if stored.multiregion.is_some() {
+            warnings.extend(multiregion::removed_block(&Job { region: stored.region.clone(), ..job.clone() }, stored));
+        }
+        warnings.extend(jobs::lost_owner(&job, stored));
     }
     let mut response = plan_here(ctx, job, diff, &decoded.unknown).await?;
     warnings.extend(response.warnings.lines().map(str::to_owned));

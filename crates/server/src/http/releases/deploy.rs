@@ -22,7 +22,6 @@ use floe_model::{
     app::membership,
     canonical::canonicalize,
     data_step::DATA_STEPS_SINCE,
-    declared::owner_of,
     release::{self, Release, ReleaseBackup, ReleaseStatus},
     volume_operation::VolumeRef,
     wire::Decoded,
@@ -221,8 +220,7 @@ fn admit(ctx: &Ctx, state: &State, operation: Operation, submitted: Submitted) -
         }
         let moved =
             stored.and_then(Job::app).filter(|old| *old != deploy.app).map(|old| format!("it leaves app {old:?} for {:?}", deploy.app));
-        let owner = stored.and_then(|old| owner_of(&old.meta)).filter(|_| owner_of(&job.meta).is_none());
-        let undeclared = owner.map(|owner| format!("it is declared by {owner:?}, which can no longer update it after this deploy"));
+        let undeclared = stored.and_then(|old| crate::http::jobs::lost_owner(job, old));
         let admitted = admit_job(ctx, operation, job, &mut ahead).map_err(|failure| in_job(job, &failure))?;
         warnings.extend(moved.into_iter().chain(undeclared).chain(admitted).map(|warning| format!("job {:?}: {warning}", job.id)));
     }
