@@ -15,6 +15,8 @@ use tokio::{task::JoinSet, time::sleep};
 
 pub(crate) const SCENARIOS: [&str; 11] =
     ["idle", "write", "writers", "read", "wrk", "allocs", "tasks", "short", "nodes", "dispatch", "events"];
+/// The scenarios of SPECIFICATION's comparison with Nomad.
+pub(crate) const MAIN_SCENARIOS: [&str; 6] = ["idle", "write", "read", "wrk", "allocs", "tasks"];
 const DISPATCH_CLIENTS: usize = 10;
 const WRITERS: usize = 64;
 
