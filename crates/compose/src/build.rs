@@ -26,6 +26,8 @@ pub struct Build {
     pub dockerfile: Option<String>,
     /// Options that both engines have.
     pub options: Vec<String>,
+    /// The paths, relative to the context, whose changes need a new image. Without any, each deploy builds.
+    pub inputs: Vec<String>,
     /// The secret values that the options refer to.
     pub environment: StringMap,
     /// The earlier services whose images it needs, by their names in its Dockerfile.
@@ -108,6 +110,16 @@ impl Build {
         drop((fields.take("platforms"), fields.take("tags")));
         out.skip_rest(fields);
         Ok(build)
+    }
+
+    /// Reads `x-floe.build_inputs`.
+    pub(crate) fn set_inputs(&mut self, node: Node) -> Result<(), Error> {
+        if is_remote(&self.context) {
+            return Err(node.error("floe cannot read the files of a remote context; remove this key"));
+        }
+        let empty = node.error("name at least one path, such as . for the whole context");
+        self.inputs = node.items().iter().map(|path| path.str().map(str::to_owned)).collect::<Result<_, _>>()?;
+        if self.inputs.is_empty() { Err(empty) } else { Ok(()) }
     }
 
     /// The builder reports a Dockerfile that cannot be read.

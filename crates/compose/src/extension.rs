@@ -13,7 +13,7 @@ use floe_model::backup_policy::Database;
 use std::collections::BTreeMap;
 
 pub(crate) const KEY: &str = "x-floe";
-pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth, backup, failover or skip";
+pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth, backup, build_inputs, failover or skip";
 
 #[derive(Default)]
 pub(crate) struct Extension {

@@ -71,16 +71,26 @@ type Outlines = BTreeMap<String, Outline>;
 /// `left_out` are the services that others need not wait for.
 pub(crate) fn outlines(project: &Project<'_>, services: &mut [Keys], left_out: &[Keys], out: &mut Conversion) -> Result<Outlines, Error> {
     let mut built_by = floe_model::StringMap::new();
-    for Keys { name, fields, .. } in services.iter_mut() {
+    for Keys { name, fields, extension, .. } in services.iter_mut() {
+        let inputs = extension.take("build_inputs");
         if let Some(node) = fields.take("build") {
-            let build = Build::parse(project, name, fields.clone().string("image")?, node, out)?;
-            let is_same =
-                |other: &Build| (&other.local_name, &other.context, &other.options) == (&build.local_name, &build.context, &build.options);
+            let mut build = Build::parse(project, name, fields.clone().string("image")?, node, out)?;
+            match inputs {
+                Some(inputs) if project.input.options.builds_images => build.set_inputs(inputs)?,
+                Some(inputs) => out.skip(&inputs.path, "use floe deploy, which builds the images"),
+                None => {}
+            }
+            let is_same = |other: &Build| {
+                (&other.local_name, &other.context, &other.options, &other.inputs)
+                    == (&build.local_name, &build.context, &build.options, &build.inputs)
+            };
             let same = out.builds.iter().find(|other| project.input.options.builds_images && is_same(other));
             built_by.insert(name.clone(), same.unwrap_or(&build).service.clone());
             if same.is_none() {
                 out.builds.push(build);
             }
+        } else if let Some(inputs) = inputs {
+            return Err(inputs.error("the service has no build"));
         }
     }
     crate::build::bases::resolve(&built_by, out)?;

@@ -71,6 +71,7 @@ let
         target = text "production";
         args = variables scalar;
         secrets = named "no comma or quote" "[^,\"]+" (text "npmrc.secret");
+        inputs = value "a list of paths in quotes, such as [ \".\" ]" (isListOf isText);
       };
     };
   };

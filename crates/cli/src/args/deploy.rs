@@ -16,7 +16,7 @@ pub(crate) struct DeployArgs {
     pub(crate) variables: VariableArgs,
     #[command(flatten)]
     pub(crate) compose: super::convert::ComposeArgs,
-    /// Look up the tags of a Compose project's images, and the base images of builds, again
+    /// Look up the tags of a Compose project's images, and the base images of builds, again; also builds unchanged inputs
     #[arg(long)]
     pub(crate) pull: bool,
     /// Name of the app [default: the one that the jobs belong to, or the ID of the main job]

@@ -1,12 +1,14 @@
 //! `floe image`: pushes images to the cluster's servers, lists them and removes them.
 
 mod builder;
+mod inputs;
 mod local;
 mod manage;
 mod name;
 mod source;
 
 pub(crate) use builder::Builder;
+pub(crate) use inputs::{InputsName, announce_kept};
 pub(crate) use local::{LocalImage, Tagging};
 
 use crate::{

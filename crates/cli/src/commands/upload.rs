@@ -65,6 +65,19 @@ pub(crate) fn digest_of(manifest: &[u8]) -> String {
     format_digest(&Sha256::digest(manifest))
 }
 
+/// The digest and size of what `content` has left.
+pub(crate) fn blob_of(mut content: impl Read) -> io::Result<Blob> {
+    let (mut hasher, mut buffer, mut size) = (Sha256::new(), vec![0; 1 << 16], 0);
+    loop {
+        let length = content.read(&mut buffer)?;
+        if length == 0 {
+            return Ok(Blob { digest: format_digest(&hasher.finalize()), size });
+        }
+        hasher.update(buffer.get(..length).unwrap_or_default());
+        size += length as u64;
+    }
+}
+
 /// Stores an upload in the client's namespace.
 pub(crate) async fn push(client: &ApiClient, push: Push) -> anyhow::Result<Pushed> {
     let Push { kind, name, tag, architecture, manifest, blobs } = push;

@@ -1,5 +1,6 @@
 //! `floe deploy`, from a workstation with real Nix and a store that the nodes cannot see.
 
+mod build_inputs;
 mod slow;
 mod workstation;
 

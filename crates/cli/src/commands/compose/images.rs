@@ -3,7 +3,7 @@
 use super::{Project, node::Target, running::Running, tasks};
 use crate::{
     args::image::Engine,
-    commands::image::{Builder, LocalImage},
+    commands::image::{Builder, InputsName, LocalImage, announce_kept},
     output,
 };
 use anyhow::{Context, anyhow};
@@ -68,7 +68,15 @@ impl Images<'_> {
             facts.images.extend(details.map(|details| (name.clone(), details)));
             local.extend(image.map(|image| (name.clone(), image)));
         }
-        local.extend(self.build(&draft.builds, &used).await?);
+        let (names, mut due) = (self.inputs_names(&draft.builds)?, used.clone());
+        for build in draft.builds.iter().filter(|build| used.contains(&*build.reference()) && !self.pull) {
+            if let Some(image) = names.get(&*build.service).and_then(|name| name.find_in(&self.running.jobs)) {
+                announce_kept(&build.service);
+                facts.images.insert(build.reference(), inspect_image(self.client, &self.target.name, image).await?);
+                due.remove(&*build.reference());
+            }
+        }
+        local.extend(self.build(&draft.builds, &due, &names).await?);
         for (name, image) in &local {
             facts.images.insert(name.clone(), image.details()?);
         }
@@ -112,8 +120,29 @@ impl Images<'_> {
         }
     }
 
+    /// The image names of the builds that list their inputs, by service.
+    fn inputs_names<'a>(&self, builds: &'a [Build]) -> anyhow::Result<BTreeMap<&'a str, InputsName>> {
+        let mut names = BTreeMap::new();
+        for build in builds.iter().filter(|build| !build.inputs.is_empty()) {
+            let place = format!("services.{}.x-floe.build_inputs", build.service);
+            // A base without inputs may change with each deploy, and would never reach this image.
+            let bases = build.bases.values().map(|base| {
+                names.get(base.as_str()).with_context(|| format!("{place}: the build uses the image of {base}, which needs this key too"))
+            });
+            let bases = bases.collect::<anyhow::Result<Vec<_>>>()?;
+            let name = InputsName::read(build, &self.project.canonical, &self.target.architecture, &bases).context(place)?;
+            names.insert(build.service.as_str(), name);
+        }
+        Ok(names)
+    }
+
     /// Builds the `used` images and their bases, and returns the former.
-    async fn build(&self, builds: &[Build], used: &BTreeSet<&str>) -> anyhow::Result<Vec<(String, LocalImage)>> {
+    async fn build(
+        &self,
+        builds: &[Build],
+        used: &BTreeSet<&str>,
+        names: &BTreeMap<&str, InputsName>,
+    ) -> anyhow::Result<Vec<(String, LocalImage)>> {
         let mut needed: Vec<&Build> = Vec::new();
         for build in builds.iter().rev() {
             if used.contains(&*build.reference()) || needed.iter().flat_map(|later| later.bases.values()).any(|base| *base == build.service)
@@ -129,7 +158,9 @@ impl Images<'_> {
         let mut built = BTreeMap::new();
         for build in needed.into_iter().rev() {
             let image = builder.build(build, &self.project.canonical, &self.target.architecture, &built).await;
-            built.insert(&*build.service, (build, image.with_context(|| format!("build the service {:?}", build.service))?));
+            let image = image.with_context(|| format!("build the service {:?}", build.service))?;
+            let name = names.get(&*build.service).map_or(build.pushed_name.as_str(), InputsName::as_str);
+            built.insert(&*build.service, (build, image.named(name)?));
         }
         Ok(built.into_values().map(|(build, image)| (build.reference(), image)).filter(|(name, _)| used.contains(&**name)).collect())
     }

@@ -12,12 +12,8 @@ use floe_api::{
     route::endpoint,
     types::{VolumeRestorePart, VolumeSelector},
 };
-use floe_model::{
-    Job,
-    upload::{Blob, MAX_UPLOAD_BYTES, format_digest},
-};
+use floe_model::{Job, upload::MAX_UPLOAD_BYTES};
 use futures::TryStreamExt;
-use sha2::{Digest, Sha256};
 use std::{
     fs::File,
     io::{self, IsTerminal, Read, Seek, Write},
@@ -66,18 +62,6 @@ fn rewound(file: &File) -> io::Result<File> {
     file.rewind().map(|()| file)
 }
 
-fn blob_of(file: &File) -> io::Result<Blob> {
-    let (mut reader, mut hasher, mut buffer, mut size) = (rewound(file)?, Sha256::new(), vec![0; 1 << 16], 0);
-    loop {
-        let length = reader.read(&mut buffer)?;
-        if length == 0 {
-            return Ok(Blob { digest: format_digest(&hasher.finalize()), size });
-        }
-        hasher.update(buffer.get(..length).unwrap_or_default());
-        size += length as u64;
-    }
-}
-
 /// Stores a file as a dump of the volume, and returns its ID.
 pub(super) async fn import(client: &ApiClient, volume: &VolumeSelector, path: &Path) -> anyhow::Result<String> {
     let label = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
@@ -87,7 +71,7 @@ pub(super) async fn import(client: &ApiClient, volume: &VolumeSelector, path: &P
         checked => drop(checked?),
     }
     let file = open_dump(path).with_context(|| format!("read {label}"))?;
-    let blob = blob_of(&file).with_context(|| format!("read {label}"))?;
+    let blob = rewound(&file).and_then(upload::blob_of).with_context(|| format!("read {label}"))?;
     ensure!(blob.size > 0, "{label} is empty, so nothing was restored");
     ensure!(blob.size <= MAX_UPLOAD_BYTES, "{label} is larger than {}: load it with floe exec -i", output::bytes(MAX_UPLOAD_BYTES));
     let digest = blob.digest.clone();
