@@ -114,11 +114,7 @@ pub fn parse(text: &str, format: Format) -> Result<Specification, String> {
     let raw: Result<RawSpecification, String> = match format {
         Format::Json => serde_json::from_str(text).map_err(|e| e.to_string()),
         // Omit the source snippet to keep the error on one line.
-        Format::Yaml => {
-            // A file that was written by hand may quote a device's numbers.
-            let options = serde_saphyr::options! { coerce_quoted_scalars: true, reject_tagged_field_names: false };
-            serde_saphyr::from_str_with_options(text, options).map_err(|e| e.without_snippet().to_string())
-        }
+        Format::Yaml => serde_saphyr::from_str(text).map_err(|e| e.without_snippet().to_string()),
     };
     let raw = raw.map_err(|e| format!("is not a CDI specification: {e}"))?;
     validate::version(&raw.cdi_version)?;

@@ -30,7 +30,7 @@ pub(crate) fn parse(source: &Source) -> Result<Vec<Entries>, Error> {
     let options = serde_saphyr::options! {
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
-        allow_numeric_underscores: false,
+        underscored_numbers_as_strings: true,
         non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
         // One anchor with the defaults of many services is normal here.
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
