@@ -74,7 +74,8 @@ pub(super) fn on_machines(with_disks: &[usize], test: impl FnOnce(&Shop<'_>) + S
 
 /// The same with the settings of another store for archives.
 pub(super) fn with_store(with_disks: &[usize], store: impl FnOnce(&World) -> Value + Send, test: impl FnOnce(&Shop<'_>) + Send) {
-    build_images(&["patroni17"]);
+    // A world has no route to the packages.
+    build_images(&["patroni15", "patroni17", "postgres15", "postgres17"]);
     world(|world| {
         world.expect_errors(&[""]);
         let [acks, archive] = ["acks", "archive"].map(|name| world.dir().join(name));
@@ -105,7 +106,6 @@ impl Shop<'_> {
 
     /// Writes the app's file, with these attributes in the database's group.
     pub(super) fn declare(&self, group: &str, image: &str, volume: &str) {
-        build_images(&[image]);
         self.world.file("shop/jobs.nix", JOBS.replace("@GROUP@", group).replace("@IMAGE@", image).replace("@VOLUME@", volume));
     }
 
