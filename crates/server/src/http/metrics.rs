@@ -253,15 +253,7 @@ fn render_prometheus(samples: Vec<Sample>) -> Result<String, std::fmt::Error> {
     }
     let mut text = String::new();
     encode(&mut text, &registry)?;
-    Ok(text.lines().map(without_empty_labels).fold(String::new(), |text, line| text + &line + "\n"))
-}
-
-/// Rewrites `name{} value`, which a family without labels renders, as `name value`. Both are valid, but operators grep for the latter.
-fn without_empty_labels(line: &str) -> std::borrow::Cow<'_, str> {
-    match line.split_once("{} ") {
-        Some((name, value)) if !name.contains(['#', '{']) => format!("{name} {value}").into(),
-        _ => line.into(),
-    }
+    Ok(text)
 }
 
 #[cfg(test)]
