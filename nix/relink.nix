@@ -8,6 +8,7 @@ pkgs.runCommand compiled.name
     nativeBuildInputs = [ pkgs.patchelf ];
     interpreter = pkgs.stdenv.cc.bintools.dynamicLinker;
     libraries = "${pkgs.stdenv.cc.libc}/lib:${pkgs.libgcc}/lib";
+    canExecute = pkgs.stdenv.buildPlatform.canExecute pkgs.stdenv.hostPlatform;
     passthru = { inherit compiled; };
   }
   ''

@@ -43,7 +43,8 @@ let
     // import ./declared { inherit self nixpkgs; }
     // import ./modular-services.nix { inherit self nixpkgs; }
     // import ./package.nix { inherit self pkgs; }
-    // import ./rehearsals.nix { inherit self pkgs; };
+    // import ./rehearsals.nix { inherit self pkgs; }
+    // import ./relink.nix { inherit self pkgs machine; };
 
   machines = builtins.mapAttrs (_: case: (machine case.module).config) cases.accepted;
   all =
