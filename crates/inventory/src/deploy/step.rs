@@ -106,7 +106,7 @@ impl fmt::Display for Step {
                 let role = if *is_server { "server" } else { "client" };
                 write!(f, "{host}: {}remove {role} {}", prefix(*drain), floe_model::ids::short(id))
             }
-            Step::Finalize => f.write_str("finalize the upgrade of floe, after which an older release may not start"),
+            Step::Finalize => f.write_str("finalize the upgrade of floe, after which an earlier floe version may not start"),
             Step::Jobs => f.write_str("submit the declared jobs"),
         }
     }

@@ -52,9 +52,10 @@ fn describe(status: &UpgradeStatus) -> View {
     } else {
         format!("The upgrade to version {target_version} waits for these servers: {}", outdated_servers.join(", "))
     };
-    View::line(format!("The cluster has version {cluster_version}. Its servers need a release that supports at least that version."))
+    View::line(format!("The cluster has version {cluster_version}. Its servers need a floe version that supports it."))
         .then(View::line(next))
         .then(
-            View::line(format!("These clients run an earlier release: {}", outdated_clients.join(", "))).when(!outdated_clients.is_empty()),
+            View::line(format!("These clients run an earlier floe version: {}", outdated_clients.join(", ")))
+                .when(!outdated_clients.is_empty()),
         )
 }
