@@ -17,7 +17,7 @@ pub(crate) fn start() -> io::Result<Runtime> {
     std::thread::Builder::new().name("release-memory".to_owned()).spawn(|| {
         floe_os::Work::Reported("memory release").supervise_call(|| {
             loop {
-                std::thread::sleep(RELEASE_INTERVAL);
+                std::thread::sleep(floe_os::until_tick(RELEASE_INTERVAL));
                 Allocator::release_free_memory();
             }
         })

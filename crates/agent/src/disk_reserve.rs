@@ -68,6 +68,11 @@ impl Reserve {
         if self.space()?.is_full() { release(&self.reboot) } else { Ok(file.write_all_at(&current, 0)?) }
     }
 
+    /// Whether the disk has so much free space that [`Reserve::adjust`] would release nothing. It does not wait for the disk.
+    pub(crate) fn has_spare_space(&self) -> bool {
+        self.space().is_ok_and(|space| !space.is_full())
+    }
+
     /// Releases or refills the reserve. Returns whether the disk lacks the space for it.
     pub(crate) fn adjust(&self) -> anyhow::Result<bool> {
         if self.space()?.is_full() {

@@ -14,6 +14,8 @@ use std::{
 use tokio::time::{Instant, sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A file of the reserve that another program has deleted is replaced within this many intervals.
+const ROUNDS_PER_FILE_CHECK: u64 = 10;
 /// A scan reads every directory of the file system.
 const SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(300);
@@ -32,16 +34,19 @@ pub(crate) async fn monitor(data_dir: PathBuf, server: Option<Server>, client: O
     };
     let keep_reserve = async {
         let mut last = Ok(false);
-        while server.is_some() {
+        for round in (0_u64..).take_while(|_| server.is_some()) {
             let reserve = Reserve::new(&data_dir);
-            let adjusted = tokio::task::spawn_blocking(move || reserve.adjust()).await.context("run the check").flatten();
-            let current = adjusted.map_err(|error| format!("{error:#}"));
-            match &current {
-                _ if current == last => {}
-                Ok(is_used) => report(RESERVE_USED, if *is_used { "true" } else { "" }),
-                Err(error) => tracing::warn!(error, "failed to keep a reserve of disk space"),
+            // Only a full disk is urgent. Looking at the files may block, and so wakes another thread.
+            if last != Ok(false) || round.is_multiple_of(ROUNDS_PER_FILE_CHECK) || !reserve.has_spare_space() {
+                let adjusted = tokio::task::spawn_blocking(move || reserve.adjust()).await.context("run the check").flatten();
+                let current = adjusted.map_err(|error| format!("{error:#}"));
+                match &current {
+                    _ if current == last => {}
+                    Ok(is_used) => report(RESERVE_USED, if *is_used { "true" } else { "" }),
+                    Err(error) => tracing::warn!(error, "failed to keep a reserve of disk space"),
+                }
+                last = current;
             }
-            last = current;
             sleep(floe_os::until_tick(INTERVAL)).await;
         }
     };

@@ -47,7 +47,7 @@ pub(crate) async fn monitor(server: Option<Server>, client: Option<Client>) {
             client.iter().for_each(|client| client.update_attributes(&health));
         }
         (reported, logged) = (health, errors);
-        sleep(INTERVAL).await;
+        sleep(floe_os::until_tick(INTERVAL)).await;
     }
 }
 

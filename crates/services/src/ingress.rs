@@ -92,7 +92,7 @@ pub(crate) async fn run(
         let has_catalog = catalog.borrow().version().is_some();
         ingress.update_routes();
         let is_converged = ingress.reconcile(has_catalog).await;
-        let next = Instant::now() + if is_converged { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL };
+        let next = Instant::now() + if is_converged { floe_os::until_tick(CHECK_INTERVAL) } else { FAST_CHECK_INTERVAL };
         while matches!(tokio::time::timeout_at(next, catalog.changed()).await, Ok(Ok(()))) && !ingress.update_routes() {}
     }
 }

@@ -176,7 +176,7 @@ pub async fn monitor(
     stop: CancellationToken,
 ) {
     loop {
-        let pause = if volume_set.borrow().is_empty() { Duration::MAX } else { SCAN_INTERVAL };
+        let pause = if volume_set.borrow().is_empty() { Duration::MAX } else { floe_os::until_tick(SCAN_INTERVAL) };
         let waited = stop.run_until_cancelled(tokio::time::timeout(pause, volume_set.changed())).await;
         // A dropped sender means that the node has shut down.
         if matches!(waited, None | Some(Ok(Err(_)))) {

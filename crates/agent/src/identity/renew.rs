@@ -39,7 +39,7 @@ pub(crate) async fn run_renewal(identity: Arc<Identity>, servers: Servers, stop:
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew this machine's certificate; retrying"),
             }
         }
-        if stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_none() {
+        if stop.run_until_cancelled(tokio::time::sleep(floe_os::until_tick(CHECK_INTERVAL))).await.is_none() {
             return;
         }
     }

@@ -92,7 +92,7 @@ pub(crate) async fn monitor(
     node: watch::Sender<Arc<Node>>,
     stop: CancellationToken,
 ) {
-    while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(floe_os::until_tick(interval))).await.is_some() {
         let Some(found) = scan(&dirs, &nvidia).await.filter(|found| *found != known) else { continue };
         tracing::info!(at = %clock::now(), "the devices of this node have changed");
         found.log();

@@ -134,7 +134,7 @@ pub(crate) async fn monitor(
                 drop(floe_node::spawn_blocking(move || clean_up_external_tasks(&shims)).await);
             }
         }
-        stop.run_until_cancelled(tokio::time::sleep(SCAN_INTERVAL)).await;
+        stop.run_until_cancelled(tokio::time::sleep(floe_os::until_tick(SCAN_INTERVAL))).await;
     }
 }
 

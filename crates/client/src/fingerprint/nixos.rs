@@ -14,7 +14,7 @@ pub(crate) async fn monitor(node: watch::Sender<Arc<Node>>) {
         return;
     }
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(floe_os::until_tick(POLL_INTERVAL)).await;
         let found = floe_node::spawn_blocking(nixos::attributes).await.unwrap_or_default();
         node.send_if_modified(|node| {
             let known = node.attributes.iter().filter(|(name, _)| name.starts_with(nixos::PREFIX));

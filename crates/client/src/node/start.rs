@@ -365,7 +365,7 @@ async fn report_registration_failures(mut failures: mpsc::Receiver<(AllocId, Str
 
 /// Periodically removes unused images until the agent stops.
 async fn run_image_gc(images: Images, stop: CancellationToken) {
-    while stop.run_until_cancelled(tokio::time::sleep(IMAGE_GC_INTERVAL)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(floe_os::until_tick(IMAGE_GC_INTERVAL))).await.is_some() {
         let images = images.clone();
         match floe_node::spawn_blocking(move || images.collect_garbage()).await {
             Ok(Ok(removed)) => removed.iter().for_each(|name| tracing::info!(image = %name, "removed an unused image")),

@@ -18,7 +18,7 @@ const PANIC_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), STABLE_TIME)
 /// An instance that has run for this long ends the backoff.
 const STABLE_TIME: Duration = Duration::from_secs(30);
 /// Controllers with at most this period wake together.
-const MAX_ALIGNED_PERIOD: Duration = Duration::from_secs(2);
+const MAX_ALIGNED_PERIOD: Duration = Duration::from_secs(10);
 /// How often a lasting error is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 

@@ -20,7 +20,7 @@ use floe_state::volume_operations::{DataChange, RepositoryTask};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// How often the leader looks for maintenance to do.
+/// How often running maintenance looks for a restore that it must give way to.
 const TICK: Duration = Duration::from_millis(500);
 /// How long maintenance keeps new backups waiting while it waits for running ones.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ impl Maintainer {
 impl Controller for Maintainer {
     type Context = Term;
     const NAME: &str = "repository-maintenance";
-    const PERIOD: Duration = TICK;
+    const PERIOD: Duration = Duration::from_secs(1);
     const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DEADLINE: Duration = DAY;
 

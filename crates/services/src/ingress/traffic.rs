@@ -203,7 +203,7 @@ impl Traffic {
     /// Opens and closes a connection to each idle instance, until it is dropped.
     pub(crate) async fn probe(self: Arc<Self>) {
         loop {
-            sleep(PROBE_INTERVAL.to_std()).await;
+            sleep(floe_os::until_tick(PROBE_INTERVAL.to_std())).await;
             let is_idle = |backend: &Backend| backend.withdrawn.is_none() && clock::now().since(backend.responded) > PROBE_INTERVAL;
             let idle: Vec<_> = self.recorded.lock().backends.iter().filter(|(_, backend)| is_idle(backend)).map(|(to, _)| *to).collect();
             stream::iter(idle).for_each_concurrent(PROBE_CONCURRENCY, |address| self.dial(address)).await;

@@ -125,7 +125,7 @@ impl Csi {
             for claim in claims.into_iter().filter(|claim| in_flight.insert(target_name(&claim.key, &claim.alloc))) {
                 running.push(self.release(claim));
             }
-            let mut pause = std::pin::pin!(tokio::time::sleep(RECONCILE_INTERVAL));
+            let mut pause = std::pin::pin!(tokio::time::sleep(floe_os::until_tick(RECONCILE_INTERVAL)));
             loop {
                 tokio::select! {
                     Some((name, result)) = running.next() => {

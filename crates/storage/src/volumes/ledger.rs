@@ -126,7 +126,7 @@ impl Ledger {
         loop {
             let is_idle = volumes.borrow().is_empty() && self.records.lock().is_empty();
             tokio::select! {
-                () = tokio::time::sleep(SCAN_INTERVAL), if !is_idle => {}
+                () = tokio::time::sleep(floe_os::until_tick(SCAN_INTERVAL)), if !is_idle => {}
                 () = self.is_scan_due.notified() => {}
                 Ok(()) = volumes.changed() => {}
             }
