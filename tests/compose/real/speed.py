@@ -21,6 +21,8 @@ PROGRAMS = {"floe": ["floe"], "Docker": ["dockerd", "containerd", "containerd-sh
 LAYERS = 5
 FILES = 30_000
 BYTES = 517 << 20
+# As a database and a cache, an app and a worker that need both, and a proxy in front of the app.
+THREE_LEVELS = {2: [0, 1], 3: [0, 1], 4: [2]}
 
 
 def report(title: str, samples: dict[str, list[float]]) -> None:
@@ -44,13 +46,17 @@ def write_project(directory: Path, services: dict[str, object]) -> None:
     (directory / "compose.yaml").write_text(json.dumps({"services": services}))
 
 
-def deploy(engine: str, pages: list[str], image: str = "busybox:1") -> float:
-    """Runs one web server for each page. Returns the seconds until all serve, which may be before or after the command ends."""
+def deploy(engine: str, pages: list[str], image: str = "busybox:1", needs: dict[int, list[int]] | None = None) -> float:
+    """Runs one web server for each page. Returns the seconds until all serve, which may be before or after the command ends.
+
+    `needs` has the dependencies of a page's server, by the positions in `pages`.
+    """
     ports = dict(enumerate(pages, FIRST_PORT[engine]))
     services: dict[str, object] = {}
     for port, page in ports.items():
         script = f"echo {page} >/index.html; trap exit TERM; httpd -f -p 8000 -h / & wait"
-        services[f"s{port}"] = {"image": image, "restart": "always", "ports": [f"{port}:8000"], "command": ["sh", "-c", script]}
+        depends_on = [f"s{FIRST_PORT[engine] + other}" for other in (needs or {}).get(port - FIRST_PORT[engine], [])]
+        services[f"s{port}"] = {"image": image, "restart": "always", "ports": [f"{port}:8000"], "command": ["sh", "-c", script], "depends_on": depends_on}
     write_project(Path(f"bench-{engine}"), services)
     sh("sync")
     start = time.monotonic()
@@ -73,6 +79,7 @@ def remove(engine: str) -> None:
 def deploys() -> None:
     first = defaultdict(list)
     update = defaultdict(list)
+    levels = defaultdict(list)
     for engine in UP:
         deploy(engine, ["pulled"])
         remove(engine)
@@ -80,8 +87,11 @@ def deploys() -> None:
         first[engine].append(deploy(engine, 5 * ["old"]))
         update[engine].append(deploy(engine, ["new", *4 * ["old"]]))
         remove(engine)
+        levels[engine].append(deploy(engine, 5 * ["old"], needs=THREE_LEVELS))
+        remove(engine)
     report("First deploy of five services, seconds", first)
     report("Update of one, seconds", update)
+    report("First deploy of five services in three levels of depends_on, seconds", levels)
 
 
 def memory() -> None:
