@@ -3,13 +3,16 @@
 import statistics
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 from machine import api, expect
 from real.apps import DJANGO
 from real.project import Floe, contains
 
-RUNS = 5
+RUNS = 3
+POLL_SECONDS = 0.01
 # A longer wait between two events is marked.
 GAP_SECONDS = 0.05
 
@@ -17,13 +20,38 @@ GAP_SECONDS = 0.05
 type Event = tuple[float, str]
 
 
+def children(pid: int) -> set[str]:
+    """The first words of the commands that a process runs."""
+    found = set()
+    for listing in Path(f"/proc/{pid}/task").glob("*/children"):
+        # A thread or a child may end at any time.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            for child in listing.read_text().split():
+                found.add(" ".join(Path(f"/proc/{child}/cmdline").read_text().split("\0")[:2]))
+    return found - {"", "floe deploy"}
+
+
+def child_events(command: subprocess.Popen[str]) -> list[Event]:
+    events: list[Event] = []
+    before: set[str] = set()
+    while command.poll() is None:
+        now = children(command.pid)
+        events.extend((time.time(), f"{name} ends") for name in before - now)
+        events.extend((time.time(), f"{name} starts") for name in now - before)
+        before = now
+        time.sleep(POLL_SECONDS)
+    return events
+
+
 def command_events(directory: Path) -> list[Event]:
-    """Runs the deploy. Each line of its output is an event."""
+    """Runs the deploy. The events are the lines of its output, but for the builder's steps, and the programs that it runs."""
     events = [(time.time(), "the command starts")]
-    with subprocess.Popen(["floe", "deploy"], cwd=directory, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as command:
-        events.extend((time.time(), f"> {line.strip()}") for line in command.stdout or [] if line.strip())
+    command = subprocess.Popen(["floe", "deploy"], cwd=directory, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    with command, ThreadPoolExecutor() as threads:
+        programs = threads.submit(child_events, command)
+        events.extend((time.time(), f"> {line.strip()}") for line in command.stdout or [] if line.strip() and not line.startswith("#"))
     expect(command.returncode, 0, f"the exit code after {events}")
-    return [*events, (time.time(), "the command exits")]
+    return [*events, *programs.result(), (time.time(), "the command exits")]
 
 
 def cluster_events() -> list[Event]:
