@@ -117,14 +117,16 @@ impl Dockerfiles {
         }
         let name = (!build.inputs.is_empty()).then(|| InputsName::read(&build, directory, architecture, &[])).transpose()?;
         if let Some(name) = name.as_ref().filter(|_| !pull) {
-            // A new job, or a migration that garbage collection has removed, takes the image of the others.
+            // A new job or a migration takes the image of the others.
+            let mut jobs = Vec::new();
             for job in std::iter::once(&target.job).chain(alike.iter().map(|other| &other.job)) {
-                if let Some(reference) = name.find_in(&deployed(client, job).await?) {
-                    if alike.iter().all(|other| other.image.is_none()) {
-                        announce_kept(&build.service);
-                    }
-                    return Ok((Image::Kept, reference.to_owned()));
+                jobs.extend(deployed(client, job).await?);
+            }
+            if let Some(reference) = name.find_in(&jobs) {
+                if alike.iter().all(|other| other.image.is_none()) {
+                    announce_kept(&build.service);
                 }
+                return Ok((Image::Kept, reference.to_owned()));
             }
         }
         let image = Builder::find(pull).await?.build(&build, directory, architecture, &BTreeMap::new()).await?;

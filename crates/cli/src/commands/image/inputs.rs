@@ -46,7 +46,11 @@ impl InputsName {
     }
 
     /// The pinned reference of the first image in `jobs` that has this name.
+    ///
+    /// Migrations come last. After a `-pull` that failed or was rolled back, a migration alone still has that build's image.
     pub(crate) fn find_in<'a>(&self, jobs: impl IntoIterator<Item = &'a Job>) -> Option<&'a str> {
+        let mut jobs: Vec<_> = jobs.into_iter().collect();
+        jobs.sort_by_key(|job| job.release.as_ref().is_some_and(|release| release.is_migration));
         let tasks = jobs.into_iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
         tasks
             .filter_map(|task| image_setting(task, "image"))

@@ -73,6 +73,33 @@ fn a_job_keeps_its_image_until_an_input_changes() {
 }
 
 #[test]
+fn a_migration_does_not_keep_the_image_of_a_failed_pull() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        world.file("shop/Dockerfile", "FROM scratch\nCOPY busybox package /\n");
+        fs::copy("/usr/bin/busybox", world.dir().join("shop/busybox")).unwrap();
+        world.file(
+            "shop/jobs.nix",
+            r#"let task = args: { driver = "docker"; kill_signal = "SIGKILL"; resources = { cpu = 10; memory = 32; };
+              config = { build.inputs = [ "busybox" ]; command = "/busybox"; inherit args; }; };
+            in { job.migrate = { type = "batch"; group.g.task.t = task [ "grep" "good" "/package" ]; };
+              job.web = { depends_on.job = "migrate"; update.min_healthy_time = "0s"; group.g.task.t = task [ "sleep" "10000" ]; }; }"#,
+        );
+        // It is no input, like a package that the Dockerfile downloads.
+        world.file("shop/package", "good");
+        deploy(world, "-app shop").ok();
+        let good = image(&agent, "web");
+
+        world.file("shop/package", "broken");
+        deploy(world, "-app shop -pull").fails(2, &[]);
+        assert!(image(&agent, "migrate") != good && image(&agent, "web") == good);
+
+        assert!(deploy(world, "-app shop").ok().contains(KEPT));
+        assert_eq!((image(&agent, "migrate"), image(&agent, "web")), (good.clone(), good));
+    });
+}
+
+#[test]
 fn a_compose_service_is_replaced_only_for_its_own_inputs() {
     world(|world| {
         let agent = world.start_agent("n1");
