@@ -350,16 +350,25 @@ impl Agent {
         }
     }
 
-    /// The PID that the task's shim recorded.
+    /// Waits for the PID that the task's shim records. A task runs, and may print, before its shim has written the record.
     pub(crate) fn task_pid(&self, alloc: &str, task: &str) -> i32 {
-        self.try_task_pid(alloc, task).unwrap_or_else(|| panic!("task {task} of {alloc} has not started"))
+        eventually(&format!("task {task} of {alloc} has started"), || self.try_task_pid(alloc, task))
     }
 
-    /// Like [`Agent::task_pid`], but returns `None` if the task has not started.
+    /// Like [`Agent::task_pid`], but returns `None` if there is no record yet.
     pub(crate) fn try_task_pid(&self, alloc: &str, task: &str) -> Option<i32> {
+        self.recorded_pid(alloc, task, "task")
+    }
+
+    /// Like [`Agent::task_pid`], for the shim itself.
+    pub(crate) fn shim_pid(&self, alloc: &str, task: &str) -> Pid {
+        Pid::from_raw(eventually(&format!("task {task} of {alloc} has started"), || self.recorded_pid(alloc, task, "shim")))
+    }
+
+    fn recorded_pid(&self, alloc: &str, task: &str, process: &str) -> Option<i32> {
         let text = fs::read_to_string(self.data.join(format!("client/shims/{alloc}.{task}/started.json"))).ok()?;
         let started: Value = serde_json::from_str(&text).ok()?;
-        started["task"]["pid"].as_i64().and_then(|p| i32::try_from(p).ok())
+        started[process]["pid"].as_i64().and_then(|p| i32::try_from(p).ok())
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<Child>> {

@@ -49,12 +49,6 @@ fn pending_restart_happens_once_across_an_agent_crash() {
     });
 }
 
-pub(crate) fn shim_pid(agent: &Agent, alloc: &str) -> Pid {
-    let text = fs::read_to_string(agent.data().join(format!("client/shims/{alloc}.t/started.json"))).unwrap();
-    let started: Value = serde_json::from_str(&text).unwrap();
-    Pid::from_raw(i32::try_from(started["shim"]["pid"].as_i64().unwrap()).unwrap())
-}
-
 #[test]
 fn task_restarts_when_its_shim_is_killed() {
     world(|world| {
@@ -62,7 +56,7 @@ fn task_restarts_when_its_shim_is_killed() {
         let job = web("web").restarts(5, 1);
         let alloc = agent.api().run_one(&job);
         let first = agent.task_pid(&alloc, "t");
-        kill(shim_pid(&agent, &alloc), Signal::SIGKILL).unwrap();
+        kill(agent.shim_pid(&alloc, "t"), Signal::SIGKILL).unwrap();
         let wait_restarted = |restarts: u64| {
             agent.api().wait_alloc(&alloc, "runs again", |a| {
                 let state = &a["TaskStates"]["t"];
@@ -75,7 +69,7 @@ fn task_restarts_when_its_shim_is_killed() {
         // Repeat while the agent is down.
         let second = agent.task_pid(&alloc, "t");
         agent.kill();
-        kill(shim_pid(&agent, &alloc), Signal::SIGKILL).unwrap();
+        kill(agent.shim_pid(&alloc, "t"), Signal::SIGKILL).unwrap();
         agent.start();
         let full = wait_restarted(2);
         assert_eq!(wait_page(HOST, port(&full, "http")).trim(), alloc);
@@ -122,7 +116,7 @@ fn tasks_restart_after_a_reboot() {
         let pid = agent.task_pid(&alloc, "t");
         agent.kill();
         // Simulate a reboot, which removes processes, namespaces, links, firewall rules and everything in /run.
-        let shim = shim_pid(&agent, &alloc);
+        let shim = agent.shim_pid(&alloc, "t");
         kill(shim, Signal::SIGKILL).unwrap();
         eventually("the task is gone", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
         let netns = format!("/run/n1/netns/{alloc}");

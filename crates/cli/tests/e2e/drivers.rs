@@ -6,10 +6,7 @@ use crate::{
     job::{Job, batch, seconds, service},
     world::{World, eventually, world},
 };
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -149,9 +146,7 @@ fn driver_rejections_and_lost_tasks_are_reported() {
         let job = plain(service("s", ""), SIGNAL_LOOP).restarts(5, 10);
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "on\n");
-        let records = agent.data().join(format!("client/shims/{alloc}.t/started.json"));
-        let shim: Value = serde_json::from_slice(&fs::read(&records).unwrap()).unwrap();
-        kill(Pid::from_raw(i32::try_from(shim["shim"]["pid"].as_i64().unwrap()).unwrap()), Signal::SIGKILL).unwrap();
+        kill(agent.shim_pid(&alloc, "t"), Signal::SIGKILL).unwrap();
         agent.api().wait_output(&alloc, "t", "on\non\n");
         assert_eq!(driver.task_count(), 1);
 

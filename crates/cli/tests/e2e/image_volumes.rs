@@ -64,7 +64,7 @@ fn volumes_survive_restarts_and_reboots_and_other_changes_do_not() {
 
         let task = agent.task_pid(&alloc, "t");
         agent.kill();
-        kill(crate::crash::shim_pid(&agent, &alloc), Signal::SIGKILL).unwrap();
+        kill(agent.shim_pid(&alloc, "t"), Signal::SIGKILL).unwrap();
         eventually("the task is gone", || (!Path::new(&format!("/proc/{task}")).exists()).then_some(()));
         agent.start();
         assert_eq!(output_of_run(&agent, &alloc, 2), "+++ +++ image+++ image+++ +++ + +");

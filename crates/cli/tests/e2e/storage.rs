@@ -8,21 +8,16 @@ use crate::{
     agent::Agent,
     world::{World, eventually},
 };
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
-use serde_json::Value;
-use std::{fs, path::Path};
+use nix::sys::signal::{Signal, kill};
+use std::path::Path;
 
 /// Kills the agent and the given tasks, simulating a power failure.
 pub(crate) fn power_off(agent: &Agent, tasks: &[(&str, &str)]) {
     agent.kill();
     for (alloc, task) in tasks {
-        let started = fs::read_to_string(agent.data().join(format!("client/shims/{alloc}.{task}/started.json"))).unwrap();
-        let started: Value = serde_json::from_str(&started).unwrap();
-        kill(Pid::from_raw(i32::try_from(started["shim"]["pid"].as_i64().unwrap()).unwrap()), Signal::SIGKILL).unwrap();
-        eventually("the task is gone", || (!Path::new(&format!("/proc/{}", started["task"]["pid"])).exists()).then_some(()));
+        let pid = agent.task_pid(alloc, task);
+        kill(agent.shim_pid(alloc, task), Signal::SIGKILL).unwrap();
+        eventually("the task is gone", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
     }
 }
 

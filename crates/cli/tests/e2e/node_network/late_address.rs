@@ -3,7 +3,6 @@
 use super::shell;
 use crate::{
     agent::Agent,
-    crash::shim_pid,
     job::{Job, service},
     traffic::wait_page,
     world::{World, eventually, world},
@@ -25,7 +24,7 @@ fn reboot(world: &World, agent: &Agent, allocs: &[String], script: &str) {
     agent.kill();
     for alloc in allocs {
         let pid = agent.task_pid(alloc, "t");
-        kill(shim_pid(agent, alloc), Signal::SIGKILL).unwrap();
+        kill(agent.shim_pid(alloc, "t"), Signal::SIGKILL).unwrap();
         eventually("the task is gone", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
     }
     shell(world, &format!("for ns in /run/n1/netns/*-*; do umount $ns; rm $ns; done; ip link delete {}; {script}", agent.bridge()));
