@@ -16,7 +16,7 @@ use floe_model::{
         image_details::ImageDetails,
         image_setting,
     },
-    upload::UploadRef,
+    upload::{UploadRef, require_architecture},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,6 +37,15 @@ pub(super) fn remember(job: &mut Job, conversion: &Conversion, facts: &Facts) ->
         job.meta.insert(META_KEY.to_owned(), serde_json::to_string(&own)?);
     }
     Ok(())
+}
+
+/// Admission adds this constraint only for a stored image. A dry run sends no image, so its plan would show the constraint as removed.
+pub(super) fn require_architectures(job: &mut Job, unsent: &[LocalImage]) {
+    for task in job.task_groups.iter_mut().flat_map(|group| &mut group.tasks) {
+        if let Some(image) = unsent.iter().find(|image| image_setting(task, "image") == Some(&image.reference())) {
+            require_architecture(task, image.architecture());
+        }
+    }
 }
 
 pub(super) struct Images<'a> {

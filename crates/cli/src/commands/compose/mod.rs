@@ -133,6 +133,9 @@ pub(super) async fn prepare(
     for job in &mut jobs {
         images::remember(job, &conversion, &facts)?;
         target.set_pool(job);
+        if args.dry_run {
+            images::require_architectures(job, &local);
+        }
     }
     let left_out =
         jobs.iter().filter(|job| !is_selected(job)).map(|job| job.id.clone()).chain(conversion.disabled.iter().map(JobId::new)).collect();

@@ -112,6 +112,8 @@ fn a_compose_service_is_replaced_only_for_its_own_inputs() {
         declare("");
         deploy(world, "").ok();
         world.file("shop/site/src/text", "changed");
+        let planned = deploy(world, "-dry-run").ok();
+        assert!(planned.contains("update Config;"), "{planned}");
         let said = deploy(world, "").ok();
         assert!(said.contains("Keeping the image of api") && said.contains("Building site"), "{said}");
         assert_eq!((version(&agent, "shop-api"), version(&agent, "shop-site")), (0.into(), 1.into()));
