@@ -276,6 +276,19 @@ fn upgrade_is_held_until_a_command_or_a_released_feature_finalizes_it() {
     }
 }
 
+#[test]
+fn a_deploy_that_needs_the_finalized_upgrade_is_not_in_doubt() {
+    world(|world| {
+        let (agent, _) = unpack(world, &Path::new(FIXTURES).join("0b91ab73/folder.tar.gz"));
+        agent.start();
+        let app = r#"{ app = { name = "wiki"; image = "wiki.invalid/wiki:1"; workers.index = "index"; volumes.pages = "/data"; }; }"#;
+        let file = world.file("wiki/jobs.nix", app);
+        let refused = world.floe(&["deploy", "-detach", file.to_str().unwrap()]);
+        assert!(!refused.stderr.contains("may have started"), "{}", refused.stderr);
+        refused.fails(1, &["floe operator upgrade finalize"]);
+    });
+}
+
 /// The contents of all files under a directory, with two exceptions: the lock file, where every starting agent writes its PID, and the Raft
 /// log, where redb records each open. The log is compared through the server's state summary instead.
 fn file_contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

@@ -252,7 +252,7 @@ async fn start(client: &ApiClient, request: &ReleaseRequest, query: &Query, plan
         patiently(read, |error| output::line(format!("  waiting for the cluster: {error}"))).await.context("nothing was deployed")?;
     };
     let started = response.map_err(|error| match error {
-        ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. } => {
+        ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. } if !error.is_unsupported() => {
             anyhow::anyhow!("{error}\nthe release may have started: see {}", release::hint(client, "releases", &planned.release))
         }
         refused => refused.into(),
