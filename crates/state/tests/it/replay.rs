@@ -43,6 +43,11 @@ fn logs_of_version_16_replay_to_the_same_state() {
     replay(&fs::read(format!("{FORMATS}/16.logs.gz")).unwrap());
 }
 
+#[test]
+fn logs_of_version_17_replay_to_the_same_state() {
+    replay(&fs::read(format!("{FORMATS}/17.logs.gz")).unwrap());
+}
+
 /// With `FLOE_RECORD_LOGS`, this also saves the logs of a new release.
 #[test]
 fn a_new_recording_replays() {
