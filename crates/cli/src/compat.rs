@@ -9,10 +9,10 @@ pub(crate) const RELEASES: [(&str, u32); 2] = [("0.1.0", 14), ("0.4.0", 15)];
 /// The cluster version of the selected release, if any.
 pub(crate) fn selected() -> anyhow::Result<Option<u32>> {
     match &*std::env::var_os("FLOE_COMPAT").unwrap_or_default().to_string_lossy() {
-        "" | "0.5.0" => Ok(None),
+        "" | "0.5.0" | "0.6.0" => Ok(None),
         value => match RELEASES.iter().find(|(name, _)| *name == value) {
             Some((_, version)) => Ok(Some(*version)),
-            None => bail!("FLOE_COMPAT is {value:?}: use 0.1.0, 0.4.0 or 0.5.0"),
+            None => bail!("FLOE_COMPAT is {value:?}: use 0.1.0, 0.4.0, 0.5.0 or 0.6.0"),
         },
     }
 }
