@@ -27,56 +27,25 @@ impl Rigor {
     }
 }
 
-/// The scripts of one kind of database.
-struct Preset {
-    full: &'static str,
-    /// Dumps, loads and checks as release 0b91ab73 does, so that a task that has no more than that release needs keeps its backups.
-    basic: &'static str,
-    /// What only `full` needs.
-    tools: &'static str,
-}
-
-impl Preset {
-    fn of(kind: &str) -> Option<Self> {
-        let (full, basic, tools) = match kind {
-            "postgres" => {
-                let tools = "psql pg_dump pg_isready cat dd grep mktemp od rm sed sleep sort touch uniq";
-                (include_str!("postgres.sh"), include_str!("basic/postgres.sh"), tools)
-            }
-            "mariadb" | "mysql" => {
-                (include_str!("mysql.sh"), include_str!("basic/mysql.sh"), "cat dd grep mktemp od rm sleep sort tr uniq")
-            }
-            "sqlite" => (include_str!("sqlite.sh"), include_str!("basic/sqlite.sh"), "dd mkfifo od readlink sed tail tee"),
-            _ => return None,
-        };
-        Some(Self { full, basic, tools })
-    }
-
-    /// The full script, preceded by the basic one for a task that lacks a tool.
-    fn with_fallback(&self) -> String {
-        let Self { full, basic, tools } = self;
-        format!(
-            r#"absent=
-for tool in {tools}; do command -v "$tool" >/dev/null || absent="$absent $tool"; done
-if [ -n "$absent" ]; then
-echo "floe-warning: this $1 neither checks nor repairs what the app needs besides its rows, because the task's PATH lacks:$absent" >&2
-{basic}
-exit
-fi
-{full}"#
-        )
+/// A preset's script, and the text tools without which it could neither find the data directory nor check the accounts.
+fn script_of(kind: &str) -> Option<(&'static str, &'static str)> {
+    match kind {
+        "postgres" => Some((include_str!("postgres.sh"), "psql pg_dump pg_isready cat dd grep mktemp od rm sed sleep sort touch uniq")),
+        "mariadb" | "mysql" => Some((include_str!("mysql.sh"), "cat dd grep mktemp od rm sleep sort tr uniq")),
+        "sqlite" => Some((include_str!("sqlite.sh"), "sqlite3 dd mkfifo od readlink sed tail tee")),
+        _ => None,
     }
 }
 
-/// Whether a basic script can do this. A strict load goes on with the warning, as drills and upgrades of that release did.
-fn is_basic(action: &str, options: &[&str]) -> bool {
-    ["dump", "load", "check"].contains(&action) && options.iter().all(|option| Some(*option) == Rigor::Strict.option())
-}
-
-/// Runs the function `action` of a preset's script, for the volume at `path` in the task.
+/// Runs the function `action` of a preset's script, for the volume at `path` in the task. It first names all tools that the task lacks.
 pub(super) fn command(kind: &str, action: &str, path: &str, options: &[&str]) -> Option<Vec<String>> {
-    let preset = Preset::of(kind)?;
-    let script = if is_basic(action, options) { preset.with_fallback() } else { preset.full.to_owned() };
+    let (script, tools) = script_of(kind)?;
+    let script = format!(
+        r#"absent=
+for tool in {tools}; do command -v "$tool" >/dev/null || absent="$absent $tool"; done
+[ -z "$absent" ] || {{ echo "the preset $0 needs these tools on the task's PATH:$absent" >&2; exit 1; }}
+{script}"#
+    );
     Some(["sh", "-c", &script, kind, action, path].iter().chain(options).map(|word| (*word).to_owned()).collect())
 }
 

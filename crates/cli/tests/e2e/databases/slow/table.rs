@@ -8,7 +8,7 @@ use crate::{command::Outcome, volume_backups::fixtures::assert_contains, world::
 use std::fs;
 
 /// The scripts of release 0b91ab73, which write dumps without facts.
-const BASIC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../control/src/volumes/presets/basic");
+const BASIC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0b91ab73/presets");
 const INIT: &str = r#""local/init:/docker-entrypoint-initdb.d""#;
 
 impl Site<'_> {
@@ -327,9 +327,9 @@ fn sqlite_with_the_apps_collation_a_foreign_file_and_a_damaged_database() {
     });
 }
 
-/// A Nix task has only the tools that its job lists, and that release did not need `sed` or `od`.
+/// A Nix task has only the tools that its job lists. A backup without them could check neither the data directory nor the accounts.
 #[test]
-fn a_task_with_only_the_tools_of_the_earlier_release_keeps_its_backups() {
+fn a_backup_in_a_task_that_lacks_a_tool_fails_and_names_it() {
     build_images(&["postgres15", "mariadb", "sqlite"]);
     for image in ["postgres15", "mariadb", "sqlite"] {
         world(|world| {
@@ -344,15 +344,7 @@ fn a_task_with_only_the_tools_of_the_earlier_release_keeps_its_backups() {
             if image != "sqlite" {
                 site.wait();
             }
-            for line in ["floe volume backup db", "floe volume drill db", "floe volume restore -yes db"] {
-                site.sh(line).fails(0, &["PATH lacks: od"]);
-            }
-            let rows = match image {
-                "sqlite" => site.inside("sqlite3 /data/shop.db 'SELECT count(*) FROM t'").ok(),
-                "mariadb" => site.count("app", "t"),
-                _ => site.count("postgres", "t"),
-            };
-            assert_eq!(rows.trim(), "1");
+            site.sh("floe volume backup db").fails(1, &["needs these tools on the task's PATH: od"]);
         });
     }
 }
