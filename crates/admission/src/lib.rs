@@ -37,6 +37,7 @@ pub mod rules;
 mod scope;
 mod secrets;
 mod spec;
+mod update_order;
 mod uploads;
 
 pub use backups::database_volumes;

@@ -51,6 +51,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(floe_model::support::ignored(job)))),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(docker_engine::warnings(job)))),
     (SUBMIT, Stage::Both(keep_disk_limits)),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::update_order::state_stop_first(job, cluster.state.cluster_version())))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::keys::choose_source(job, cluster)))),
     (SUBMIT, Stage::Both(check_signing)),
     (SUBMIT, Stage::Both(check_stage)),

@@ -1,25 +1,40 @@
 //! The allocations that write this node's volumes, and when another may join them.
 //!
 //! An allocation acquires all its volumes at once, before it is prepared, and holds them until its runner has finished, poststop tasks
-//! included. A holder never waits here, so there is no deadlock. Nothing is stored: the allocations that an agent resumes are the holders.
+//! included. [`Writer::excludes`] says who may join, from the job and from the files that the node finds in the volume. A holder never waits here, so there is no deadlock. Nothing is stored: the allocations that an agent resumes are the holders.
 
 use crate::{host::Host, task::spec};
+use floe_errors::Backoff;
 use floe_model::{
-    AllocId, Allocation, Namespace,
+    AllocId, Allocation, Namespace, Node,
     data_volume::{DataVolume, mounted_named_volumes},
     disconnect::group_of,
     host_volume::AccessMode,
     ids::short,
+    single_writer::{FILES_ATTRIBUTE, Writer, files_attribute},
 };
+use floe_storage::volumes::has_server_files;
 use floe_tasks::events::{WAITING_FOR_EXIT, WAITING_FOR_WRITER};
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::watch;
 
-/// The unfinished allocations that write a volume.
-#[derive(Default)]
-pub(crate) struct Writers(watch::Sender<BTreeMap<AllocId, Writer>>);
+/// The pauses between searches of a running task's volumes. A server creates its files soon after its first start.
+const SEARCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(600));
 
-struct Writer {
+/// The unfinished allocations that write a volume. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Writers {
+    all: watch::Sender<BTreeMap<AllocId, Entry>>,
+    /// Its attributes tell the servers which allocations have a server's files, although their jobs do not show it.
+    node: watch::Sender<Arc<Node>>,
+}
+
+struct Entry {
     namespace: Namespace,
     name: String,
     volumes: Vec<Written>,
@@ -28,33 +43,38 @@ struct Writer {
 }
 
 struct Written {
-    volume: DataVolume,
-    mode: AccessMode,
+    writer: Writer,
     /// `None` if the node does not offer the volume at present.
     path: Option<PathBuf>,
 }
 
 impl Written {
-    /// Whether both are one directory, perhaps under two names, and at least one job has not declared that it shares it.
+    /// Whether both are one directory, perhaps under two names.
+    fn is_same(&self, other: &Written) -> bool {
+        let volume = &self.writer.volume;
+        (self.path.is_some() && self.path == other.path) || (!volume.is_named && *volume == other.writer.volume)
+    }
+
+    /// Whether one must at least wait for the other's exit, because a job has not declared that it shares the directory.
     fn contends_with(&self, other: &Written) -> bool {
-        let is_same = (self.path.is_some() && self.path == other.path) || (!self.volume.is_named && self.volume == other.volume);
-        is_same && [self.mode, other.mode] != [AccessMode::MultiWriter; 2]
+        self.is_same(other)
+            && (self.writer.excludes(&other.writer) || [self.writer.mode, other.writer.mode] != [AccessMode::MultiWriter; 2])
     }
 }
 
-impl Writer {
-    fn contended<'a>(&'a self, other: &'a Writer) -> impl Iterator<Item = (&'a Written, &'a Written)> {
+impl Entry {
+    fn contended<'a>(&'a self, other: &'a Entry) -> impl Iterator<Item = (&'a Written, &'a Written)> {
         let pairs = self.volumes.iter().flat_map(|own| other.volumes.iter().map(move |theirs| (own, theirs)));
-        pairs.filter(|(own, theirs)| own.contends_with(theirs))
+        // Each namespace has its own CSI volumes.
+        pairs.filter(|(own, theirs)| own.contends_with(theirs) && (!own.writer.volume.is_csi || self.namespace == other.namespace))
     }
 
     /// The task event that says why this writer must wait for `holder`, if it must.
-    fn wait_reason(&self, id: &AllocId, holder: &Writer) -> Option<String> {
+    fn wait_reason(&self, id: &AllocId, holder: &Entry) -> Option<String> {
         let is_any_stopping = holder.is_stopping || self.is_stopping;
-        let (Written { volume, .. }, _) =
-            self.contended(holder).find(|(own, theirs)| is_any_stopping || own.mode.conflicts_with(theirs.mode))?;
+        let (own, _) = self.contended(holder).find(|(own, theirs)| is_any_stopping || own.writer.excludes(&theirs.writer))?;
         let name = if holder.namespace == self.namespace { holder.name.as_str() } else { "in another namespace" };
-        let other = format!("allocation {} ({name})", short(id.as_str()));
+        let (volume, other) = (&own.writer.volume, format!("allocation {} ({name})", short(id.as_str())));
         Some(match is_any_stopping {
             true => format!("{WAITING_FOR_EXIT} {other}, which writes {volume}"),
             false => format!("{WAITING_FOR_WRITER} {volume}, which {other} writes"),
@@ -62,38 +82,111 @@ impl Writer {
     }
 }
 
+/// Leaves a server's files to the job that shows that it runs that server. They say nothing of a program that shares the volume with that job,
+/// such as a Compose service that mounts its whole project.
+fn attribute_server_files(all: &mut BTreeMap<AllocId, Entry>) {
+    let servers = all.values().flat_map(|entry| &entry.volumes).filter(|volume| volume.writer.is_server());
+    let served: BTreeSet<PathBuf> = servers.filter_map(|volume| volume.path.clone()).collect();
+    for volume in all.values_mut().flat_map(|entry| &mut entry.volumes) {
+        volume.writer.has_server_files &= !volume.path.as_ref().is_some_and(|path| served.contains(path));
+    }
+}
+
 impl Writers {
+    pub(crate) fn new(node: watch::Sender<Arc<Node>>) -> Self {
+        Self { all: watch::Sender::default(), node }
+    }
+
     /// Adds an allocation that has yet to acquire its volumes.
     pub(crate) fn add(&self, host: &Host, alloc: &Allocation) {
-        let written = group_of(alloc).into_iter().flat_map(|group| DataVolume::written(group, &alloc.name));
-        let volumes: Vec<_> = written.map(|(volume, mode)| Written { path: path_of(host, alloc, &volume), volume, mode }).collect();
+        let written = Writer::of_alloc(alloc, None).into_iter();
+        let volumes: Vec<_> = written.map(|writer| Written { path: path_of(host, alloc, &writer.volume), writer }).collect();
         if !volumes.is_empty() {
             let (namespace, name) = (alloc.namespace.clone(), alloc.name.clone());
-            let writer = Writer { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal() };
-            self.0.send_modify(|all| drop(all.insert(alloc.id.clone(), writer)));
+            let entry = Entry { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal() };
+            self.change(|all| drop(all.insert(alloc.id.clone(), entry)));
+        }
+    }
+
+    /// Looks for a database server's files in the allocation's volumes. Returns whether a volume is left that may get some.
+    ///
+    /// # Errors
+    /// If a volume cannot be read.
+    pub(crate) async fn search(&self, id: &AllocId) -> Result<bool, String> {
+        let unknown: Vec<PathBuf> = {
+            let all = self.all.borrow();
+            let volumes = all.get(id).into_iter().flat_map(|entry| &entry.volumes);
+            volumes.filter(|own| !own.writer.has_database()).filter_map(|own| own.path.clone()).collect()
+        };
+        for path in &unknown {
+            let root = path.clone();
+            let search = move || has_server_files(&root).map_err(|error| format!("search {} for a database: {error}", root.display()));
+            if floe_node::spawn_blocking(search).await.map_err(|error| error.to_string())?? {
+                self.change(|all| {
+                    let volumes = all.values_mut().flat_map(|entry| &mut entry.volumes);
+                    volumes.filter(|volume| volume.path.as_ref() == Some(path)).for_each(|volume| volume.writer.has_server_files = true);
+                });
+            }
+        }
+        Ok(!unknown.is_empty())
+    }
+
+    /// Changes the table, and keeps the node's attributes equal to it.
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<AllocId, Entry>)) {
+        self.all.send_modify(|all| {
+            change(all);
+            attribute_server_files(all);
+            let volumes =
+                all.iter().flat_map(|(id, entry)| entry.volumes.iter().enumerate().map(move |(position, own)| (id, position, own)));
+            let reported: BTreeSet<_> =
+                volumes.filter(|(.., own)| own.writer.has_server_files).map(|(id, position, _)| files_attribute(id, position)).collect();
+            self.node.send_if_modified(|node| {
+                let is_changed = !node.attributes.keys().filter(|name| name.starts_with(FILES_ATTRIBUTE)).eq(&reported);
+                if is_changed {
+                    let attributes = &mut Arc::make_mut(node).attributes;
+                    attributes.retain(|name, _| !name.starts_with(FILES_ATTRIBUTE));
+                    attributes.extend(reported.into_iter().map(|name| (name, "true".to_owned())));
+                }
+                is_changed
+            });
+        });
+    }
+
+    /// Repeats the search while a task runs, so that the servers know of a new database before its first update.
+    pub(crate) async fn watch_files(self, id: AllocId) {
+        for attempt in 0.. {
+            match self.search(&id).await {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => tracing::warn!(alloc = %id, error, "failed to search a volume"),
+            }
+            tokio::time::sleep(SEARCH_BACKOFF.after(attempt)).await;
         }
     }
 
     /// Records that the allocation acquired its volumes under a previous agent.
     pub(crate) fn mark_holder(&self, id: &AllocId) {
-        self.0.send_if_modified(|all| all.get_mut(id).is_some_and(|writer| !std::mem::replace(&mut writer.is_holder, true)));
+        self.all.send_if_modified(|all| all.get_mut(id).is_some_and(|writer| !std::mem::replace(&mut writer.is_holder, true)));
     }
 
     pub(crate) fn mark_stopping(&self, id: &AllocId) {
-        self.0.send_if_modified(|all| all.get_mut(id).is_some_and(|writer| !std::mem::replace(&mut writer.is_stopping, true)));
+        self.all.send_if_modified(|all| all.get_mut(id).is_some_and(|writer| !std::mem::replace(&mut writer.is_stopping, true)));
     }
 
     pub(crate) fn is_stopping(&self, id: &AllocId) -> bool {
-        self.0.borrow().get(id).is_some_and(|writer| writer.is_stopping)
+        self.all.borrow().get(id).is_some_and(|writer| writer.is_stopping)
     }
 
     pub(crate) fn remove(&self, id: &AllocId) {
-        self.0.send_if_modified(|all| all.remove(id).is_some());
+        let is_known = self.all.borrow().contains_key(id);
+        if is_known {
+            self.change(|all| drop(all.remove(id)));
+        }
     }
 
     /// The other writers of the volumes that the allocation has yet to acquire, except those that are stopping.
     pub(crate) fn others(&self, id: &AllocId) -> Vec<AllocId> {
-        let all = self.0.borrow();
+        let all = self.all.borrow();
         let Some(own) = all.get(id).filter(|own| !own.is_holder) else { return Vec::new() };
         let others = all.iter().filter(|(other, writer)| *other != id && !writer.is_stopping && own.contended(writer).next().is_some());
         others.map(|(other, _)| other.clone()).collect()
@@ -101,10 +194,10 @@ impl Writers {
 
     /// Acquires the allocation's volumes and returns `None`, or returns a reason to wait other than the `known` one. Cancel-safe.
     pub(crate) async fn acquire(&self, id: &AllocId, known: Option<&str>) -> Option<String> {
-        let mut changes = self.0.subscribe();
+        let mut changes = self.all.subscribe();
         loop {
             let mut reason = None;
-            self.0.send_if_modified(|all| {
+            self.all.send_if_modified(|all| {
                 let Some(own) = all.get(id).filter(|own| !own.is_holder) else { return false };
                 reason = all.iter().filter(|(_, other)| other.is_holder).find_map(|(other, holder)| own.wait_reason(other, holder));
                 all.entry(id.clone()).and_modify(|own| own.is_holder = reason.is_none());
@@ -120,6 +213,9 @@ impl Writers {
 }
 
 fn path_of(host: &Host, alloc: &Allocation, volume: &DataVolume) -> Option<PathBuf> {
+    if volume.is_csi {
+        return None;
+    }
     if !volume.is_named {
         return host.node().host_volumes.get(&volume.name).map(|offered| PathBuf::from(&offered.path));
     }

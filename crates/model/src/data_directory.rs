@@ -16,7 +16,7 @@ pub const POSTGRES_18_PARENT: &str = "/var/lib/postgresql";
 const MYSQL_DIRECTORY: &str = "/var/lib/mysql";
 
 /// The directories that may be the data directory. The job does not tell an image's version.
-fn possible_directories(database: Database, task: &Task) -> Vec<&str> {
+pub(crate) fn possible_directories(database: Database, task: &Task) -> Vec<&str> {
     match database {
         Database::Postgres => task.env.get("PGDATA").map_or(vec![POSTGRES_DIRECTORY, POSTGRES_18_PARENT], |path| vec![path.as_str()]),
         Database::Mariadb | Database::Mysql => {

@@ -95,6 +95,7 @@ pub mod scratch;
 pub mod secret;
 pub mod service;
 pub mod service_name;
+pub mod single_writer;
 pub mod sockaddr;
 pub mod stage;
 pub mod support;
@@ -115,6 +116,9 @@ pub mod volume_operation;
 pub mod wire;
 
 #[doc(hidden)]
+/// The cluster version from which every written volume is backed up, and a backup may choose a preset by itself.
+pub const DATA_SAFETY_SINCE: u32 = 18;
+
 pub use acl::pattern::matches_glob;
 pub use alloc::{AllocClientStatus, AllocDesiredStatus, Allocation, TaskEvent, TaskState};
 pub use deployment::Deployment;

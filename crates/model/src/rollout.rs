@@ -11,7 +11,8 @@ use crate::{
     group::{HealthCheck, UpdateStrategy},
     role::MemberRole,
     service::{CheckStatus, Service},
-    validate::runs_images,
+    single_writer::runs_server,
+    validate::{has_named_volumes, runs_images},
 };
 
 string_enum! {
@@ -47,7 +48,7 @@ impl TaskGroup {
         let is_safe = |group: &TaskGroup| group.singleton_reason().is_none() && (leaves_node || !group.has_fixed_port());
         match self.update_order() {
             UpdateOrder::Auto => self.all_services().next().is_some() && is_safe(self) && is_safe(old),
-            order => order == UpdateOrder::StartFirst,
+            order => order == UpdateOrder::StartFirst && !runs_server(self) && !runs_server(old),
         }
     }
 
@@ -70,6 +71,7 @@ impl TaskGroup {
             .into_iter()
             .find_map(|(applies, reason)| applies.then_some(reason))
             .or_else(|| self.tasks.iter().find_map(shared_state_reason))
+            .or_else(|| runs_server(self).then_some("a database's volume"))
     }
 
     /// Whether the group has a static port, or may listen on a host port that the scheduler did not choose.
@@ -84,8 +86,11 @@ impl TaskGroup {
 
 /// Describes how a task can reach state outside its allocation; `None` if it cannot.
 fn shared_state_reason(task: &Task) -> Option<&'static str> {
-    if !runs_images(&task.driver) {
-        return (!CONFINED_DRIVERS.contains(&task.driver.as_str())).then_some("a driver that can write to the host");
+    if !runs_images(&task.driver) && !CONFINED_DRIVERS.contains(&task.driver.as_str()) {
+        return Some("a driver that can write to the host");
+    }
+    if !has_named_volumes(&task.driver) {
+        return None;
     }
     let values = |key: &str| task.config.get(key).into_iter().flat_map(blocks);
     let is_outside = |source: &str| {

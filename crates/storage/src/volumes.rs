@@ -3,6 +3,7 @@
 //!
 //! A missing directory affects only its own volume. Directories are rescanned, so a disk that is mounted late needs no agent restart.
 
+pub(crate) mod databases;
 mod dirs;
 mod ledger;
 mod manifest;
@@ -12,6 +13,7 @@ mod plugin;
 mod provision;
 mod shares;
 
+pub use databases::has_server_files;
 pub use dirs::VolumeDirs;
 pub(crate) use ledger::FormerMark;
 pub use ledger::{Ledger, VolumeUse};

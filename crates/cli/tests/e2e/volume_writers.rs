@@ -1,5 +1,7 @@
 //! A volume has one writer at a time, `stop_first` holds across nodes, and a revoked node stops writing.
 
+mod databases;
+
 use crate::{
     agent::Agent,
     api::{Api, id, text},
@@ -203,15 +205,16 @@ fn a_single_writer_excludes_a_canary_and_a_second_instance_and_can_be_updated() 
     world(|world| {
         let (api, job) = (node(world).api(), with_mode(writer("db"), "single"));
         run(&api, &job);
-        for second in [job.clone().copies(2), updated(job.clone()).set(|j| j["Update"]["Canary"] = json!(1))] {
-            let output = printed(world, &["run", "-detach"], &second);
-            assert!(output.contains(EXCLUDED), "{output}");
-            assert!(api.evaluate(&second)["FailedTGAllocs"].to_string().contains("that nobody else writes"));
-            wait_problem(&api, "placement-blocked", "that nobody else writes");
-            assert_eq!(api.allocs(&job).len(), 1);
+        let output = printed(world, &["run", "-detach"], &job.clone().copies(2));
+        assert!(output.contains(EXCLUDED), "{output}");
+        assert!(api.evaluate(&job.clone().copies(2))["FailedTGAllocs"].to_string().contains("that nobody else writes"));
+        wait_problem(&api, "placement-blocked", "that nobody else writes");
+        for (key, value, remedy) in [("Canary", json!(1), "remove canary"), ("Order", json!("start_first"), "remove order")] {
+            floe_job(world, &["run", "-detach"], &updated(job.clone()).set(|j| j["Update"][key] = value))
+                .fails(1, &["single writer", remedy]);
         }
-        wait_problem(&api, "placement-blocked", "Remove canary");
-        run(&api, &updated(job).set(|j| j["Update"]["Order"] = json!("start_first")));
+        assert_eq!(api.allocs(&job).len(), 1);
+        run(&api, &updated(job));
         assert_eq!(log(world), "start\nend\nstart\n");
     });
 }

@@ -108,6 +108,7 @@ impl Client {
         let components = Arc::new(Components {
             csi: Arc::new(Csi::new(&config.network.netns_dir, link.clone(), node.clone(), paths.clone())),
             archive: watch::Sender::new(config.archive.clone()),
+            writers: Writers::new(node.clone()),
             host: Arc::new(Host { config, paths, node, network }),
             db,
             link,
@@ -121,7 +122,6 @@ impl Client {
             closures,
             host_volumes,
             ledger,
-            writers: Writers::default(),
             dirs_lock: Arc::default(),
         });
         let registry = Registry::new(std::mem::take(&mut saved.archived));

@@ -44,6 +44,7 @@ impl Runner {
                     // A closed channel also means that the blocker has finished.
                     let _ = finished.wait_for(|e| *e).await;
                 }
+                components.writers.search(&alloc.id).await?;
                 if is_incomplete || !components.writers.others(&alloc.id).is_empty() {
                     turn::wait_for_predecessors(&components, &alloc, &events).await;
                 }

@@ -71,7 +71,7 @@ impl Steps {
             Box::new(secrets_marker::SecretsMarker),
             Box::new(devices::Devices { host: host.clone() }),
             Box::new(system_bus::SystemBus { host_namespaces: host.config.host_namespaces }),
-            Box::new(volume_data::VolumeData { ledger: components.ledger.clone() }),
+            Box::new(volume_data::VolumeData { ledger: components.ledger.clone(), writers: components.writers.clone() }),
             Box::new(volume_files::VolumeFiles {
                 has_pulled: false.into(),
                 host: host.clone(),

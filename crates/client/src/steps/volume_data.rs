@@ -4,6 +4,7 @@ use super::step::{Hook, Launch, Step, TaskHook};
 use crate::{
     events::{Event, send},
     task::error::blocking,
+    writers::Writers,
 };
 use floe_model::{
     Allocation,
@@ -23,6 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct VolumeData {
     pub(super) ledger: Arc<Ledger>,
+    pub(super) writers: Writers,
 }
 
 impl Step for VolumeData {
@@ -57,8 +59,9 @@ impl Step for VolumeData {
 
     /// A new named volume exists only now, and the task of an older agent has not passed the check.
     fn supervise(&self, alloc: &Arc<Allocation>, _: &str, _: &Arc<TaskProcess>, _: &mpsc::Sender<Event>) -> Option<Hook<'static>> {
-        uses(alloc).iter().for_each(|used| self.ledger.note(used));
-        None
+        let uses = uses(alloc);
+        uses.iter().for_each(|used| self.ledger.note(used));
+        uses.iter().any(|used| used.writer.is_some()).then(|| Box::pin(self.writers.clone().watch_files(alloc.id.clone())) as Hook<'static>)
     }
 }
 

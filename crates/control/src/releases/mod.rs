@@ -9,6 +9,7 @@
 
 pub mod data;
 mod history;
+mod locked_data;
 mod order;
 mod outcome;
 pub mod placement;

@@ -31,7 +31,7 @@ pub(super) fn observe(state: &State, release: &Release, own: &ReleaseJob, now: T
     let is_ours = |job: &&Job| job.release.as_ref().is_some_and(|mark| mark.app == release.app && mark.number == release.number);
     let stored = state.job(&release.job_key(&own.id)).map(|job| &**job).filter(is_ours);
     let mut steps = Vec::new();
-    let (mut status, description) = match (failed_deployment(state, release, own), stored) {
+    let (mut status, mut description) = match (failed_deployment(state, release, own), stored) {
         (Some(failed), _) => (Failed, failed.status_description.clone()),
         (None, None) => (Failed, "it was changed or purged outside the release".to_owned()),
         (None, Some(job)) if job.stop && own.spec.as_ref().is_some_and(|spec| !spec.stop) => (Failed, "it was stopped".to_owned()),
@@ -49,6 +49,9 @@ pub(super) fn observe(state: &State, release: &Release, own: &ReleaseJob, now: T
             steps.push(ReleaseStep::FailDeployment(own.id.clone(), "Failed beside a migration, and is started again".to_owned()));
             status = StepStatus::Waiting;
         }
+    }
+    if let Some(advice) = (status == Failed).then(|| super::locked_data::advice(state, release, own)).flatten() {
+        description = format!("{description}; {advice}");
     }
     if (status, &description) != (own.status, &own.description) {
         steps.push(ReleaseStep::Progress(own.id.clone(), status, description));

@@ -28,7 +28,10 @@ impl<'a> GenericScheduler<'a, '_> {
         let (old, is_drain) = (replacement.alloc, replacement.kind == ChangeKind::Migrate);
         let is_serving = old.client_status == AllocClientStatus::Running && !old.is_unhealthy();
         let reports_health = is_drain || !replacement.placement.deployment.is_empty();
-        let is_safe = || group_of(old).is_some_and(|old_group| group.may_overlap_with(old_group, is_drain));
+        let is_safe = || {
+            group_of(old).is_some_and(|old_group| group.may_overlap_with(old_group, is_drain))
+                && !crate::volumes::is_single_writer(self.request.view, old)
+        };
         if !supports_rollouts(self.request.view, self.job) || !is_serving || !reports_health || !is_safe() {
             return false;
         }

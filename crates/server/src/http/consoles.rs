@@ -14,8 +14,8 @@ use floe_model::{
     console::{self, CONSOLE_INFIX, MAX_CONSOLES},
     data_volume::DataVolume,
     group::Affinity,
-    host_volume::AccessMode,
     ids::{alloc_name, short},
+    single_writer::Writer,
 };
 use floe_state::{Command, Outcome, State};
 use serde_json::json;
@@ -58,8 +58,10 @@ pub(super) async fn open(ctx: &Ctx) -> Result<Reply, Failure> {
 fn place_beside(state: &State, parent: &Job, group: &mut TaskGroup) -> Result<(), Failure> {
     let (key, first) = (parent.key(), alloc_name(&parent.id, &group.name, 0));
     let live = state.allocs_of_job(&key).find(|alloc| alloc.name == first && !alloc.client_status.is_terminal());
-    let exclusive = DataVolume::written(group, &first).into_iter().find(|(_, mode)| *mode == AccessMode::SingleWriter);
-    if let Some(((volume, _), writer)) = exclusive.zip(live) {
+    let own = Writer::all(parent, group, &first);
+    let writers = live.map(|alloc| Writer::of_alloc(alloc, state.node(&alloc.node_id).map(|node| &**node))).unwrap_or_default();
+    let exclusive = writers.into_iter().find(|writer| own.iter().any(|own| own.volume == writer.volume && own.excludes(writer)));
+    if let Some((Writer { volume, .. }, writer)) = exclusive.zip(live) {
         let id = writer.id.short();
         return Err(Failure::bad(format!(
             "allocation {id} is the single writer of {volume}: enter it with floe exec {id}, or stop the job"

@@ -142,14 +142,14 @@ pub(super) async fn data_left_behind(ctx: &Ctx, job: &Job) -> Result<Vec<String>
     work.await.map_err(|error| Failure::internal(format!("check the job's volumes: {error}")))
 }
 
-/// Warnings about volumes of `job` that could get a second writer.
+/// Warnings about volumes of `job` that could get a second writer. Refuses a job that needs one where the node allows none.
 pub(super) async fn second_writers(ctx: &Ctx, job: &Job) -> Result<Vec<String>, Failure> {
-    if job.stop || job.task_groups.iter().all(|group| DataVolume::written(group, "").is_empty()) {
+    if job.stop || job.task_groups.iter().all(|group| DataVolume::with_csi(group, "").is_empty()) {
         return Ok(Vec::new());
     }
     let (state, job) = (ctx.server()?.view(), job.clone());
     let work = executor::blocking_retryable(move || floe_scheduler::volumes::second_writers(&state, &job));
-    work.await.map_err(|error| Failure::internal(format!("check the writers of the job's volumes: {error}")))
+    work.await.map_err(|error| Failure::internal(format!("check the writers of the job's volumes: {error}")))?.map_err(Failure::bad)
 }
 
 /// Deletes a volume and its data.

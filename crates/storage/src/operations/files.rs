@@ -1,7 +1,9 @@
 //! File operations on a volume's content. None of them follows a symbolic link in it.
 
-use crate::disk::measure::{WalkEntry, walk};
-use floe_restic::STAGING_PREFIX;
+use crate::{
+    disk::measure::{WalkEntry, walk},
+    volumes::databases::is_staging,
+};
 use floe_runtime::open_volume_source;
 use nix::{fcntl::OFlag, sys::stat::Mode};
 use rustix::{
@@ -10,7 +12,6 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    ffi::OsStr,
     fmt::Display,
     fs::{self, File},
     io,
@@ -35,10 +36,6 @@ const REMOVE_ATTEMPTS: u32 = 50;
 pub(super) fn failed<E: Display>(operation: &'static str, path: &Path) -> impl Fn(E) -> String + use<E> {
     let path = path.to_owned();
     move |error| format!("{operation} {}: {error}", path.display())
-}
-
-fn is_staging(name: &OsStr) -> bool {
-    name.as_encoded_bytes().starts_with(STAGING_PREFIX.as_bytes())
 }
 
 /// The size of a volume.

@@ -319,7 +319,7 @@ fn other_jobs_start_on_another_node_with_a_warning() {
     let mut w = running_at(MARKS_SINCE, &database(), |i| volume_node(i, true));
     let mut plain = Job { id: "new".into(), ..database() };
     canonicalize(&mut plain);
-    assert!(floe_scheduler::volumes::second_writers(&w.state, &plain).concat().contains("lacks that job's data"));
+    assert!(floe_scheduler::volumes::second_writers(&w.state, &plain).unwrap().concat().contains("lacks that job's data"));
     let elsewhere = Job { constraints: vec![constraint("${node.unique.name}", "=", "node-2")], ..single_writer("new") };
     assert_eq!(update(&mut w, &elsewhere), "n2 n1");
     w.deregister("web", false);

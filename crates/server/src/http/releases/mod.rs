@@ -299,14 +299,14 @@ fn rehearse(ctx: &Ctx, state: &mut State, command: Command) -> Result<(), Failur
 
 /// Warnings about data that is left behind or gets a second writer, in the cluster as the release's earlier steps leave it.
 fn volume_warnings(ctx: &Ctx, ahead: &State, job: &Job) -> Result<Vec<String>, Failure> {
-    if job.stop || job.task_groups.iter().all(|group| DataVolume::all(job, group, "").is_empty()) {
+    if job.stop || job.job_type.is_system() || job.task_groups.iter().all(|group| DataVolume::with_csi(group, "").is_empty()) {
         return Ok(Vec::new());
     }
     let consensus = ctx.server()?.consensus();
-    Ok(run_blocking(|| {
-        [data_left_by_upgrade(ahead, job, ctx.query.get("upgrade"), consensus.now(), consensus.random()), second_writers(ahead, job)]
-            .concat()
-    }))
+    run_blocking(|| {
+        let writers = second_writers(ahead, job).map_err(Failure::bad)?;
+        Ok([data_left_by_upgrade(ahead, job, ctx.query.get("upgrade"), consensus.now(), consensus.random()), writers].concat())
+    })
 }
 
 fn registration(job: &Job) -> Command {
