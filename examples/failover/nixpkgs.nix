@@ -23,7 +23,7 @@ pkgs: {
     kill_signal = "SIGINT";
     config = {
       packages = map (package: "${package}") [
-        pkgs.postgresql
+        pkgs.postgresql_17
         pkgs.patroni
         pkgs.pgbackrest
         pkgs.bash

@@ -250,6 +250,7 @@ let
     "pgbackrest"
     "pkg-config"
     "postgresql"
+    "postgresql_17"
     "installShellFiles"
     "versionCheckHook"
     "restic"

@@ -3,12 +3,11 @@
 use crate::request::{Cluster, MAX_WARNINGS};
 use floe_control::cron::Schedule;
 use floe_model::{
-    Job, Task, TaskGroup, Timestamp,
+    DATA_SAFETY_SINCE, Job, Task, TaskGroup, Timestamp,
     app::mount_targets,
     backup_policy::{BackupPolicy, CSI_BACKUPS_SINCE, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
-    container::image_setting,
-    data_directory::entry_for,
     data_volume::DataVolume,
+    single_writer::has_server_image,
     stage::STAGE_KEY,
     volume_operation::{VolumeKind, VolumeRef},
 };
@@ -46,38 +45,27 @@ pub(crate) fn check(job: &Job, cluster_version: u32, now: Timestamp) -> Result<(
     }
 }
 
+/// Whether the group's block asks for anything that needs a repository. `schedule = "manual"` alone only opts out of the default policy.
+pub(crate) fn wants_backups(group: &TaskGroup) -> bool {
+    group.backup.as_ref().is_some_and(|block| block.periodic().is_some() || block.has_commands() || block.uses_scratch())
+}
+
 /// Warns of backups that the submitter may expect and will not get.
 pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
-    let unsaved = job.task_groups.iter().filter(|group| group.backup.is_some() && !cluster.has_backup_repository).map(|group| {
+    let unsaved = job.task_groups.iter().filter(|group| wants_backups(group) && !cluster.has_backup_repository).map(|group| {
         format!(
             "group {:?} -> backup: nothing is backed up, because the server has no backup repository: add a `backup` block to the \
              configuration of all agents",
             group.name
         )
     });
-    let ended = cluster.stored(job).map(|stored| ended(job, stored)).unwrap_or_default();
-    let left_out = job.task_groups.iter().flat_map(left_out_csi_volumes);
-    unsaved.chain(ended).chain(left_out).chain(unsaved_databases(job, cluster)).chain(conflicts(job, cluster)).take(MAX_WARNINGS).collect()
-}
-
-/// A block without `volumes` reads as if it covered everything. One with a list has chosen.
-fn left_out_csi_volumes(group: &TaskGroup) -> Vec<String> {
-    let Some(block) = group.backup.as_ref().filter(|block| block.volumes.is_empty()) else { return Vec::new() };
-    let (written, covered) = (DataVolume::with_csi(group, ""), block.covered(group, ""));
-    let entries: Vec<_> = written.iter().map(|volume| format!("{:?}", entry_for(group, volume))).collect();
-    let describe = |volume| {
-        format!("group {:?} -> backup: {volume} has no backup; to cover it too, set volumes = [{}]", group.name, entries.join(", "))
-    };
-    written.iter().filter(|volume| !covered.contains(volume)).map(describe).collect()
+    let ended = cluster.stored(job).map(|stored| ended(job, stored, cluster.state.cluster_version())).unwrap_or_default();
+    unsaved.chain(ended).chain(unsaved_databases(job, cluster)).chain(conflicts(job, cluster)).take(MAX_WARNINGS).collect()
 }
 
 /// The volumes that the group mounts into the image of a well-known database. This is only for advice.
 pub fn database_volumes(group: &TaskGroup) -> Vec<DataVolume> {
-    const IMAGES: [&str; 9] = ["postgres", "postgresql", "postgis", "pgvector", "timescaledb", "mariadb", "mysql", "mongo", "mongodb"];
-    let is_database = |task: &&Task| {
-        let name = image_setting(task, "image").and_then(|image| image.rsplit('/').next()?.split([':', '@']).next());
-        name.is_some_and(|name| IMAGES.contains(&name))
-    };
+    let is_database = |task: &&Task| has_server_image(task);
     let mut volumes = DataVolume::with_csi(group, "");
     volumes.retain(|volume| {
         group.tasks.iter().filter(is_database).flat_map(|task| mount_targets(group, task, volume)).any(|at| !at.has_files)
@@ -85,15 +73,18 @@ pub fn database_volumes(group: &TaskGroup) -> Vec<DataVolume> {
     volumes
 }
 
-/// Only the version that adds the database warns.
+/// Only the version that adds the database warns, and only in a cluster without a repository.
 fn unsaved_databases(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
-    if job.job_type.is_batch() || cluster.state.namespace(&job.namespace).is_some_and(|own| own.meta.contains_key(STAGE_KEY)) {
+    if cluster.has_backup_repository
+        || job.job_type.is_batch()
+        || cluster.state.namespace(&job.namespace).is_some_and(|own| own.meta.contains_key(STAGE_KEY))
+    {
         return Vec::new();
     }
     let known: Vec<_> = cluster.stored(job).iter().flat_map(|old| &old.task_groups).flat_map(database_volumes).collect();
     let unsaved = job.task_groups.iter().filter(|group| group.backup.is_none());
     let new = unsaved.filter_map(|group| database_volumes(group).into_iter().find(|volume| !known.contains(volume)));
-    new.map(|volume| format!("the database in {volume} is not backed up: add a `backup` block, or in Compose x-floe.backup")).collect()
+    new.map(|volume| format!("the database in {volume} is not backed up, because the cluster has no backup repository")).collect()
 }
 
 /// The volumes that the job backs up on a schedule. The first allocation of a group stands for all.
@@ -102,7 +93,7 @@ fn scheduled(job: &Job) -> Vec<(DataVolume, &BackupPolicy)> {
     blocks.flat_map(|(group, block)| block.covered(group, "[0]").into_iter().map(move |volume| (volume, block))).collect()
 }
 
-fn ended(job: &Job, stored: &Job) -> Vec<String> {
+fn ended(job: &Job, stored: &Job, cluster_version: u32) -> Vec<String> {
     let names = |job: &Job| scheduled(job).into_iter().map(|(volume, _)| (volume.name, volume.is_named)).collect::<BTreeSet<_>>();
     let describe = |(name, _): &(String, bool)| {
         format!(
@@ -116,6 +107,10 @@ fn ended(job: &Job, stored: &Job) -> Vec<String> {
         let left = stored.group(&group.name).and_then(dumped).filter(|old| !DataVolume::of_group(group, "[0]").contains(old));
         kept.extend(left.map(|old| (old.name, old.is_named)));
     }
+    let has_default =
+        |group: &&TaskGroup| cluster_version >= DATA_SAFETY_SINCE && !group.backup.as_ref().is_some_and(BackupPolicy::replaces_default);
+    let by_default = job.task_groups.iter().filter(has_default).flat_map(|group| DataVolume::with_csi(group, "[0]"));
+    kept.extend(by_default.map(|volume| (volume.name, volume.is_named)));
     names(stored).difference(&kept).map(describe).collect()
 }
 
@@ -124,7 +119,12 @@ fn conflicts(job: &Job, cluster: &Cluster<'_>) -> BTreeSet<String> {
     if wanted.is_empty() {
         return found;
     }
-    let (own, others): (Vec<_>, Vec<_>) = cluster.state.backup_blocks().into_iter().partition(|(_, block)| block.job.key() == job.key());
+    let (own, others): (Vec<_>, Vec<_>) = cluster
+        .state
+        .backup_blocks()
+        .into_iter()
+        .filter(|(_, block)| !block.is_default)
+        .partition(|(_, block)| block.job.key() == job.key());
     for (data, block) in wanted {
         let has_name = |volume: &VolumeRef| volume.is_named_by(&data);
         let nodes: BTreeSet<_> = own.iter().filter(|(volume, _)| has_name(volume)).map(|(volume, _)| &volume.node_id).collect();

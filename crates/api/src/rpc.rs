@@ -74,8 +74,8 @@ pub use values::{
 };
 pub use volume_copy::{ReadVolume, VOLUME_COPY, VOLUME_COPY_HERE, VolumeRead};
 pub use volume_steps::{
-    BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEP_WAIT_MS, STEPS_ATTRIBUTE, StepBackup, StepCommand, StepProgress, StepRequest,
-    StepResult, StepStatus, StepVolume, StepVolumeKind, VolumeStep,
+    BACKUP_PROBLEM_ATTRIBUTE, Guarded, Method, RESTIC_ATTRIBUTE, STEP_WAIT_MS, STEPS_ATTRIBUTE, StepBackup, StepCommand, StepProgress,
+    StepRequest, StepResult, StepStatus, StepVolume, StepVolumeKind, VolumeStep,
 };
 
 /// A machine joins the cluster with a join token.

@@ -1,6 +1,7 @@
 //! The state of an upgrade, and the old behaviours that remain.
 
-use floe_model::behaviour::Behaviour;
+use crate::types::VolumeLocation;
+use floe_model::{Namespace, behaviour::Behaviour};
 
 floe_model::wire! {
     /// The cluster version, and the versions that the servers support.
@@ -16,6 +17,21 @@ floe_model::wire! {
         "OutdatedClients" outdated_clients: Vec<String>,
         /// The old behaviours that the cluster or its jobs have.
         "OldBehaviours" old_behaviours: Vec<OldBehaviour>,
+        /// The volumes without a `backup` block, which are backed up once the upgrade is final. It has those that the token may list.
+        "JoiningVolumes" joining_volumes: Vec<JoiningVolume>,
+    }
+
+    /// A volume that is backed up by default once the upgrade is final.
+    #[non_exhaustive]
+    pub struct JoiningVolume {
+        /// The namespace of its job.
+        "Namespace" namespace: Namespace,
+        /// The volume and its node.
+        "Volume" volume: VolumeLocation,
+        /// A job that writes it.
+        "JobID" job_id: floe_model::JobId,
+        /// Its size; `null` if it has not been measured yet.
+        "SizeBytes" size_bytes: Option<u64>,
     }
 
     /// A behaviour of an earlier release that is still in force.

@@ -9,7 +9,7 @@ use crate::{
     routes::Rules,
     yaml,
 };
-use floe_model::backup_policy::Database;
+use floe_model::backup_policy::{Database, MANUAL_SCHEDULE};
 use std::collections::BTreeMap;
 
 pub(crate) const KEY: &str = "x-floe";
@@ -81,15 +81,16 @@ fn name_on_node<'a>(name: &'a str, volumes: &'a BTreeMap<String, Origin>) -> &'a
     }
 }
 
-/// The `backup` block for `true`, a preset or a mapping. Without a dump command, only stopping the service makes any database consistent.
-pub(crate) fn backup(node: Node, volumes: &BTreeMap<String, Origin>) -> Result<Option<Block>, Error> {
+/// The `backup` block for `true`, `false`, a preset or a mapping. Without a dump command, only stopping the service makes any database
+/// consistent. `false` opts out of the default policy, and lets no backup expire that a user has made by command.
+pub(crate) fn backup(node: Node, volumes: &BTreeMap<String, Origin>) -> Result<Block, Error> {
     if let Some(preset) = node.str().ok().filter(|word| word.parse::<Database>().is_ok()) {
-        return Ok(Some(Block::new("backup").with("database", string(preset))));
+        return Ok(Block::new("backup").with("database", string(preset)));
     }
     let mut fields = match node.is_map() {
         true => node.fields()?,
         false if node.bool()? => Fields::default(),
-        false => return Ok(None),
+        false => return Ok(Block::new("backup").with("schedule", string(MANUAL_SCHEDULE)).with("keep", string("100y"))),
     };
     let default = if ["before", "database", "dump"].iter().any(|key| fields.has(key)) { "live" } else { "stop" };
     let mut block = Block::new("backup").with("consistency", string(fields.string("consistency")?.as_deref().unwrap_or(default)));
@@ -116,5 +117,5 @@ pub(crate) fn backup(node: Node, volumes: &BTreeMap<String, Origin>) -> Result<O
         }
         block.set(key, list(words));
     }
-    fields.finish("schedule, time_zone, keep, keep_*, consistency, database, archive, dump, load, dump_volume, check, drill, before, after, timeout or task").map(|()| Some(block))
+    fields.finish("schedule, time_zone, keep, keep_*, consistency, database, archive, dump, load, dump_volume, check, drill, before, after, timeout or task").map(|()| block)
 }

@@ -89,10 +89,10 @@ pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<
     let default = project.extension.backup.clone().filter(|_| group.writes_volumes && !outline.is_one_shot);
     group
         .backup
+        .filter(|node| group.writes_volumes || node.bool().ok() != Some(false))
         .or(default)
         .map(|node| extension::backup(node, &project.volumes))
         .transpose()?
-        .flatten()
         .into_iter()
         .for_each(|backup| block.push(backup));
     if group.needs_dollar {

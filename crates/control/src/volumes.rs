@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod facts;
 pub mod fetch;
+pub mod inspection;
 pub mod operation;
 #[cfg(test)]
 mod operation_tests;

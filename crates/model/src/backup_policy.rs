@@ -2,6 +2,8 @@
 
 use crate::{Nanos, TaskGroup, app::mount_targets, behaviour::Behaviour, data_volume::DataVolume, job::PeriodicConfig, report::quoted};
 
+/// The attribute of nodes that search a volume for databases before a live backup.
+pub const INSPECTION_ATTRIBUTE: &str = "volumes.inspection";
 /// The cluster version that introduces `backup` blocks, volume operations and holds.
 pub const VOLUME_BACKUPS_SINCE: u32 = Behaviour::VolumeBackups.since();
 /// The cluster version that introduces dumps, drills, undoing a restore, and named volumes with several writers.
@@ -16,6 +18,10 @@ pub const PROBES_ATTRIBUTE: &str = "volumes.probes";
 pub const CUSTOM_DUMP: &str = "custom";
 /// The schedule of a block that sets none.
 pub const DEFAULT_SCHEDULE: &str = "@daily";
+/// When a preset's dumps are drilled, unless the block says otherwise.
+pub const DEFAULT_DRILL: &str = "@weekly";
+/// How many daily backups of a volume without a block are kept.
+const DEFAULT_POLICY_DAYS: u32 = 14;
 /// The schedule that starts no backups.
 pub const MANUAL_SCHEDULE: &str = "manual";
 /// The retention of a block that sets none.
@@ -85,6 +91,17 @@ wire! {
 }
 
 impl BackupPolicy {
+    /// The policy of a written volume that no block covers.
+    pub fn default_policy() -> Self {
+        Self { schedule: DEFAULT_SCHEDULE.to_owned(), keep_daily: DEFAULT_POLICY_DAYS, ..Self::default() }
+    }
+
+    /// Whether the group's block keeps the default policy from a volume that it does not cover. A list of `volumes` has chosen, and
+    /// `schedule = "manual"` is the one line that opts out, also for a CSI volume.
+    pub fn replaces_default(&self) -> bool {
+        !self.volumes.is_empty() || self.periodic().is_none()
+    }
+
     /// The schedule in the form that `floe_control::cron::Schedule` parses; `None` if backups are manual.
     pub fn periodic(&self) -> Option<PeriodicConfig> {
         self.cron(&self.schedule)
@@ -162,7 +179,7 @@ impl BackupPolicy {
             DEFAULT_KEEP.clone_into(&mut self.keep);
         }
         if self.database.is_some() && self.drill.is_empty() {
-            "@weekly".clone_into(&mut self.drill);
+            DEFAULT_DRILL.clone_into(&mut self.drill);
         }
         if self.has_commands() || self.uses_scratch() {
             self.timeout.get_or_insert(DEFAULT_COMMAND_TIMEOUT);

@@ -59,6 +59,8 @@ pub struct VolumeLabels {
     pub owner: String,
     /// Whether the backup expires once its stage is removed.
     pub is_temporary: bool,
+    /// Whether the default policy's schedule made the backup. That policy expires no others.
+    pub is_default: bool,
 }
 
 /// Whether a backup can be restored.

@@ -150,6 +150,9 @@ wire! {
         /// Whether the dump is made by a later version's tools. The volume's own server may not load it, so its status ignores it.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "ForUpgrade" is_for_upgrade: bool,
+        /// Whether a live backup has come to stop its tasks, because the node has found a database in use.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "StopsForDatabase" stops_for_database: bool,
         /// The task that has yet to load or check the backup.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Scratch" scratch: Option<Scratch>,

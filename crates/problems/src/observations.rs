@@ -16,6 +16,8 @@ pub struct Observations {
     pub revoked_callers: BTreeMap<String, String>,
     /// The targets of scheduled snapshots.
     pub snapshots: Vec<SnapshotTarget>,
+    /// Whether the leader has a backup repository. Without one, no volume has the default policy's backups.
+    pub has_repository: bool,
     /// `None` until this leader has listed the backup repository, which leaves its problems as they are.
     pub repository: Option<RepositoryComparison>,
     /// The declared host names, with their certificates.

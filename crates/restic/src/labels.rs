@@ -56,6 +56,7 @@ pub fn tags_of(labels: &VolumeLabels) -> Vec<String> {
         ("dump", labels.dump.as_str()),
         ("owner", labels.owner.as_str()),
         ("temporary", if labels.is_temporary { "true" } else { "" }),
+        ("default", if labels.is_default { "true" } else { "" }),
     ];
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={}", encode(value)));
     std::iter::once(if labels.dump.is_empty() { VOLUME_TAG } else { DUMP_TAG }.to_owned()).chain(pairs).collect()
@@ -91,6 +92,7 @@ pub fn labels_of(snapshot: &Snapshot) -> Option<VolumeLabels> {
         dump: optional("dump"),
         owner: optional("owner"),
         is_temporary: optional("temporary") == "true",
+        is_default: optional("default") == "true",
         release: optional("release"),
         migrations: optional("migrations").split_terminator('.').map(str::to_owned).collect(),
         // A set of unknown size is never complete.

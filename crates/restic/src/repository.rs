@@ -268,14 +268,20 @@ impl Repository {
         let outcome = self.run(&call).await?;
         match (outcome.summary(), outcome.summary) {
             (Err(mut error), Some(Summary { snapshot, .. })) if state == BackupState::Complete => {
-                tags.push(format!("{INCOMPLETE_KEY}={snapshot}"));
-                let source = Source::Stdin { name: "error.txt", data: error.message.clone().into() };
-                if let Err(cause) = self.backup(&Backup { source, host: &labels.node_name, tags: &tags }, &|_, _| {}).await {
-                    error.message += &format!("; do not restore snapshot {snapshot}, which could not be marked as incomplete: {cause}");
-                }
+                error.message = self.disown(labels, &snapshot, error.message).await;
                 Err(error)
             }
             (result, _) => result,
+        }
+    }
+
+    /// Marks a volume's snapshot as incomplete, so that it is not offered for restores. Returns `reason`, which also says if that has failed.
+    pub async fn disown(&self, labels: &VolumeLabels, snapshot: &str, reason: String) -> String {
+        let tags = [crate::labels::tags_of(labels), vec![format!("{INCOMPLETE_KEY}={snapshot}")]].concat();
+        let source = Source::Stdin { name: "error.txt", data: reason.clone().into() };
+        match self.backup(&Backup { source, host: &labels.node_name, tags: &tags }, &|_, _| {}).await {
+            Ok(_) => reason,
+            Err(cause) => format!("{reason}; do not restore snapshot {snapshot}, which could not be marked as incomplete: {cause}"),
         }
     }
 

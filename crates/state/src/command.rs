@@ -43,7 +43,8 @@ use std::collections::BTreeSet;
 /// | 15 | volume identities; backup sets |
 /// | 16 | apps |
 /// | 17 | backups of CSI volumes; dumps for an upgrade |
-pub const CLUSTER_VERSION: u32 = 17;
+/// | 18 | [`floe_model::DATA_SAFETY_SINCE`] |
+pub const CLUSTER_VERSION: u32 = 18;
 
 /// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
 /// while the group's main tasks are active.
@@ -344,6 +345,7 @@ impl Command {
         match self {
             Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
             Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
+            Command::VolumeData(change) if change.changes_method() => floe_model::DATA_SAFETY_SINCE,
             Command::Database(_) => FAILOVER_SINCE,
             Command::RegisterJob(r) if r.job.uses_failover_features() => FAILOVER_SINCE,
             Command::Release(change) if change.uses_failover_features() => FAILOVER_SINCE,

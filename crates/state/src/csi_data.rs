@@ -6,12 +6,13 @@
 use crate::{
     State,
     csi::uses,
-    known_volumes::{KnownVolume, VolumePolicy, VolumeUser},
+    known_volumes::{KnownVolume, VolumeUser},
 };
 use floe_model::{
     AllocId, Allocation, Job, JobKey, Node, TaskGroup,
     backup_policy::{CSI_BACKUPS_SINCE, PROBES_ATTRIBUTE},
     csi::{CsiCapability, CsiKey, CsiUse, CsiVolume},
+    data_volume::DataVolume,
     host_volume::AttachmentMode,
     ids::alloc_name,
     volume::VolumeRequest,
@@ -101,20 +102,17 @@ impl State {
         self.csi_volumes().filter(|volume| volume.is_ready()).map(know).collect()
     }
 
-    /// Each CSI volume that a block of the job covers. As with other volumes, the block applies once the job has used the volume.
-    pub(crate) fn csi_backup_blocks(&self, job: &Arc<Job>) -> Vec<(VolumeRef, VolumePolicy)> {
+    /// Each CSI volume that the job writes, with a group and an allocation name. As with other volumes, it counts once the job has used it.
+    pub(crate) fn csi_volumes_in_use(&self, job: &Job) -> Vec<(VolumeRef, String, String)> {
         let mut found = Vec::new();
         for group in job.task_groups.iter().filter(|group| group.has_csi_volumes()) {
-            let Some(policy) = &group.backup else { continue };
             for name in (0..group.count().max(1)).map(|index| alloc_name(&job.id, &group.name, index)) {
-                for data in policy.covered(group, &name).into_iter().filter(|data| data.is_csi) {
+                for data in DataVolume::with_csi(group, &name).into_iter().filter(|data| data.is_csi) {
                     let key = (job.namespace.clone(), data.name);
                     let Some(volume) = self.csi_volume(&key).filter(|volume| volume.is_ready()) else { continue };
                     let users: Vec<_> = self.allocs_of_job(&job.key()).filter(|alloc| mounts(alloc, &key)).collect();
                     if !users.is_empty() || self.volume_status(&VolumeKey::of_csi(key)).is_some() {
-                        let block =
-                            VolumePolicy { job: job.clone(), group: group.name.clone(), alloc_name: name.clone(), policy: policy.clone() };
-                        found.push((self.locate_csi_volume(volume, &users), block));
+                        found.push((self.locate_csi_volume(volume, &users), group.name.clone(), name.clone()));
                     }
                 }
             }

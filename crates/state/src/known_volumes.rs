@@ -7,14 +7,15 @@
 
 use crate::{State, volume_holds::mounted_by, volume_operations::DataRefusal};
 use floe_model::{
-    AllocId, Allocation, HostVolume, Job, JobKey, Namespace, NodeId, VolumeId,
-    backup_policy::{BackupPolicy, DATABASES_SINCE},
+    AllocId, Allocation, DATA_SAFETY_SINCE, HostVolume, Job, JobKey, Namespace, NodeId, VolumeId,
+    backup_policy::{BackupPolicy, DATABASES_SINCE, DEFAULT_DRILL},
     behaviour::Behaviour,
     container::compose::is_compose,
     data_volume::DataVolume,
     disconnect::group_of,
     host_volume::VolumeClaim,
     ids::{alloc_index, short},
+    job::PeriodicConfig,
     volume_mark::MARKS_SINCE,
     volume_operation::{DataOperation, HoldReason, VolumeBackupStatus, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
@@ -38,7 +39,7 @@ pub struct KnownVolume {
     pub owners: BTreeSet<Namespace>,
     /// The allocation names that claim it, and the allocations that mount it and have not ended.
     pub users: Vec<VolumeUser>,
-    /// The `backup` block that covers it.
+    /// The `backup` block that covers it, or the default policy.
     pub policy: Option<VolumePolicy>,
     /// Its hold.
     pub hold: Option<Arc<VolumeHold>>,
@@ -65,7 +66,7 @@ pub struct VolumeUser {
     pub writes: bool,
 }
 
-/// A `backup` block, and where it comes from.
+/// A `backup` block or the default policy, and where it comes from.
 #[derive(Clone, Debug)]
 pub struct VolumePolicy {
     /// The job's current version.
@@ -76,6 +77,8 @@ pub struct VolumePolicy {
     pub alloc_name: String,
     /// The block.
     pub policy: BackupPolicy,
+    /// Whether this is the default policy, because no block covers the volume.
+    pub is_default: bool,
 }
 
 /// What a user gives to identify a volume.
@@ -95,6 +98,22 @@ impl VolumePolicy {
     /// Whether backups start on a schedule. Those of a stopped job do not.
     pub fn is_scheduled(&self) -> bool {
         !self.job.stop && self.policy.periodic().is_some()
+    }
+
+    /// Whether a drill can check the volume's backups. Without a block for that, it can if the node has chosen a dump by itself.
+    pub fn can_drill(&self, status: Option<&VolumeBackupStatus>) -> bool {
+        self.policy.uses_scratch() || status.and_then(|status| status.last_backup.as_ref()).is_some_and(|backup| !backup.dump.is_empty())
+    }
+
+    /// When drills run. Such a dump is drilled as often as one by a stated preset.
+    pub fn drills(&self, status: Option<&VolumeBackupStatus>) -> Option<PeriodicConfig> {
+        if self.policy.uses_scratch() {
+            return self.policy.drills().filter(|_| !self.job.stop);
+        }
+        self.policy
+            .periodic()
+            .filter(|_| !self.job.stop && self.can_drill(status))
+            .map(|own| PeriodicConfig { spec: DEFAULT_DRILL.to_owned(), ..own })
     }
 
     /// The jobs of a Compose project have no meaningful age. A dump command comes first, and then the larger set of volumes.
@@ -333,31 +352,42 @@ impl State {
         self.volume_policies().into_iter().filter(|(volume, block)| !is_replicated(block) || !self.is_secondary_copy(volume)).collect()
     }
 
-    /// Each `backup` block with each volume that it covers, without moved sources. This examines only the jobs that have a block.
+    /// Each `backup` block with each volume that it covers, and the default policy with each volume that has it, without moved sources.
     pub fn backup_blocks(&self) -> Vec<(VolumeRef, VolumePolicy)> {
+        let mut blocks = self.stated_blocks();
+        if self.cluster_version() >= DATA_SAFETY_SINCE {
+            blocks.extend(self.default_policies_beside(&blocks));
+        }
+        blocks
+    }
+
+    /// The blocks alone. This examines only the jobs that have one.
+    pub(crate) fn stated_blocks(&self) -> Vec<(VolumeRef, VolumePolicy)> {
         let mut found = BTreeMap::new();
         for job in self.jobs().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some())) {
-            let key = job.key();
-            let claims = self.claims_of_job(&key).filter(|claim| !claim.released);
-            let claimed = claims.map(|claim| (self.claimed_volume(claim), &claim.task_group, &claim.alloc_name));
-            let is_current = |a: &&Arc<Allocation>| !a.is_terminal() || (a.is_stopped_by_hold() && a.next_allocation.is_empty());
-            let mounted = self.allocs_of_job(&key).filter(is_current).flat_map(|alloc| {
-                let keys = mounted_by(alloc).into_iter().filter(move |key| !alloc.is_terminal() || self.volume_hold(key).is_some());
-                let volumes = keys.filter_map(move |key| self.mounted_volume(alloc, &key));
-                volumes.map(move |volume| (volume, &alloc.task_group, &alloc.name))
-            });
-            for (volume, group, alloc_name) in mounted.chain(claimed) {
-                let is_moved = self.volume_hold(&volume.key()).is_some_and(|hold| hold.reason == HoldReason::Moved);
-                let Some(policy) = covering_policy(job, group, alloc_name, &volume).filter(|_| !is_moved) else { continue };
-                let policy =
-                    VolumePolicy { job: job.clone(), group: group.clone(), alloc_name: alloc_name.clone(), policy: policy.clone() };
-                found.entry((volume.key(), key.clone(), group.clone())).or_insert((volume, policy));
-            }
-            for (volume, policy) in self.csi_backup_blocks(job) {
-                found.entry((volume.key(), key.clone(), policy.group.clone())).or_insert((volume, policy));
+            for (volume, group, alloc_name) in self.volumes_in_use(job) {
+                let Some(policy) = covering_policy(job, &group, &alloc_name, &volume).cloned() else { continue };
+                let key = (volume.key(), job.key(), group.clone());
+                found.entry(key).or_insert((volume, VolumePolicy { job: job.clone(), group, alloc_name, policy, is_default: false }));
             }
         }
         found.into_values().collect()
+    }
+
+    /// The volumes that the job mounts or claims, without moved sources, each with a group and an allocation name.
+    pub(crate) fn volumes_in_use(&self, job: &Job) -> Vec<(VolumeRef, String, String)> {
+        let key = job.key();
+        let claims = self.claims_of_job(&key).filter(|claim| !claim.released);
+        let claimed = claims.map(|claim| (self.claimed_volume(claim), &claim.task_group, &claim.alloc_name));
+        let is_current = |a: &&Arc<Allocation>| !a.is_terminal() || (a.is_stopped_by_hold() && a.next_allocation.is_empty());
+        let mounted = self.allocs_of_job(&key).filter(is_current).flat_map(|alloc| {
+            let keys = mounted_by(alloc).into_iter().filter(move |key| !alloc.is_terminal() || self.volume_hold(key).is_some());
+            let volumes = keys.filter_map(move |key| self.mounted_volume(alloc, &key));
+            volumes.map(move |volume| (volume, &alloc.task_group, &alloc.name))
+        });
+        let is_moved = |volume: &VolumeRef| self.volume_hold(&volume.key()).is_some_and(|hold| hold.reason == HoldReason::Moved);
+        let local = mounted.chain(claimed).filter(|(volume, ..)| !is_moved(volume));
+        local.map(|(volume, group, alloc_name)| (volume, group.clone(), alloc_name.clone())).chain(self.csi_volumes_in_use(job)).collect()
     }
 
     /// Finds the one volume that a user means. Of several with that name, it prefers the live copies (or the stale ones, if asked), and

@@ -62,6 +62,7 @@ pub mod csi;
 mod csi_data;
 pub mod databases;
 mod declare;
+mod default_backups;
 mod dependencies;
 pub mod digest;
 pub mod disconnect;

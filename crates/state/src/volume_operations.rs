@@ -126,6 +126,12 @@ pub struct Advance {
     /// Whether the node cannot keep what the restore replaces.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_nothing: bool,
+    /// Whether a live backup stops its tasks from now on, because the node has found a database in use.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stops_for_database: bool,
+    /// The policy with the preset that the node has found to fit. The backup becomes that preset's dump.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<Box<floe_model::backup_policy::BackupPolicy>>,
 }
 
 /// The effect of an [`Advance`] on holds and claims.

@@ -7,6 +7,7 @@
 //! | [`backup`], [`fs_snapshot`] | save a volume, or a btrfs or ZFS snapshot of it |
 //! | [`restore`], [`swap`] | download a backup, and exchange it for the volume's content |
 //! | [`dump`] | saves and loads the dumps of databases |
+//! | [`inspect`] | finds the databases of which a live copy could be damaged |
 //! | [`probe`] | finds what would keep a backup from holding the data |
 //! | [`kept`] | keeps what a restore has replaced |
 //! | [`journal`] | records what has to be undone or deleted after a crash |
@@ -15,6 +16,7 @@ mod backup;
 mod dump;
 mod files;
 mod fs_snapshot;
+mod inspect;
 mod journal;
 mod kept;
 mod place;
@@ -146,6 +148,7 @@ impl VolumeOperations {
                 attributes.extend([(name.to_owned(), value), (STEPS_ATTRIBUTE.to_owned(), "true".to_owned())]);
                 attributes.insert(floe_model::backup_policy::DATABASES_ATTRIBUTE.to_owned(), "true".to_owned());
                 attributes.insert(floe_model::backup_policy::PROBES_ATTRIBUTE.to_owned(), "true".to_owned());
+                attributes.insert(floe_model::backup_policy::INSPECTION_ATTRIBUTE.to_owned(), "true".to_owned());
                 attributes.insert(floe_model::volume_operation::PAUSE_ATTRIBUTE.to_owned(), "true".to_owned());
             }
             is_changed
@@ -177,6 +180,10 @@ impl VolumeOperations {
         let changeable_place = || control.cancellable(self.changeable_place(operation, volume));
         match step {
             VolumeStep::Probe(command) => self.probe(volume, command.as_deref()).await.map(warn),
+            VolumeStep::Inspect { guarded, presets } => {
+                let method = control.cancellable(self.inspect(operation, volume, *guarded, presets)).await?;
+                Ok(StepResult { method, ..StepResult::default() })
+            }
             VolumeStep::Measure => {
                 let place = self.place("", volume).await?;
                 let usage = blocking(move || place.usage()).await?;

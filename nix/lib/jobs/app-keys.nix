@@ -125,6 +125,7 @@ let
         fields = process // {
           inherit count;
           port = number 1 65535;
+          exclusive = flag;
           check = value "a path, such as \"/up\"" (matches "/[^[:space:]]*");
           hostnames = value "a list of host names, such as [ \"shop.example.com\" ]" (
             v: isList v && all (matches "(\\*\\.)?[A-Za-z0-9.-]+") v

@@ -1,6 +1,6 @@
 # Version 1 of the short form: the jobs of a valid app.
 #
-# What a file expands to is frozen in formats/apps. A better default needs a new key, or a new version in a file of its own.
+# The samples in formats/apps record what a file expands to. A change to a record needs a step in the changelog.
 { app, pkgs }:
 let
   inherit (builtins)
@@ -17,8 +17,19 @@ let
   toText = value: if builtins.isBool value then builtins.toJSON value else toString value;
   secretOf = key: "\${secret.app.${key}}";
   variable = "nomad/apps/${app.name}";
-  hasBackups = app.backup or true;
   has = key: app ? ${key};
+  # A volume without a block is backed up daily. Backups that a user has made by command do not expire.
+  backupOf =
+    block:
+    if app.backup or true then
+      { backup = block; }
+    else
+      {
+        backup = {
+          schedule = "manual";
+          keep = "100y";
+        };
+      };
 
   # Jobs
 
@@ -130,8 +141,8 @@ let
       job = when (own ? upgrade_from) { upgrade_from = volumeOf name own.upgrade_from; };
       group =
         listening "db" port { }
-        // when hasBackups {
-          backup = {
+        // backupOf (
+          {
             database = name;
             schedule = "@hourly";
             drill = "@weekly";
@@ -139,8 +150,8 @@ let
             keep_daily = 14;
             keep_weekly = 8;
           }
-          // when (own.archive or false) { archive = true; };
-        }
+          // when (own.archive or false) { archive = true; }
+        )
         // group;
       task = task // {
         secret = databaseSecrets;
@@ -297,12 +308,13 @@ let
     jobOf "redis" {
       group =
         listening "redis" 6379 { }
-        // when hasBackups {
-          backup = fileBackups // {
+        // backupOf (
+          fileBackups
+          // {
             before = rewriteAt "0";
             after = rewriteAt "100";
-          };
-        };
+          }
+        );
       task =
         taskOf (imageOr "redis" app.redis) [ ] {
           args = [
@@ -433,15 +445,14 @@ let
   # One job backs up the volumes that all share.
   backupIn =
     name:
-    when
-      (hasBackups && volumes != { } && name == (if has "web" then "web" else head (attrNames workers)))
-      {
-        backup = fileBackups;
-      };
+    when (volumes != { } && name == (if has "web" then "web" else head (attrNames workers))) (
+      backupOf fileBackups
+    );
 
   web =
     let
       own = app.web;
+      isExclusive = own.exclusive or false;
       hostnames = own.hostnames or [ ];
       exact = filter (name: builtins.substring 0 1 name != "*") hostnames;
       # Frameworks refuse an unknown host, and redirect a request that did not come by HTTPS.
@@ -460,6 +471,7 @@ let
         update = {
           auto_revert = true;
         }
+        // when isExclusive { order = "stop_first"; }
         // when (hostnames != [ ]) {
           max_error_rate = 5;
           max_success_drop = 50;
@@ -471,7 +483,7 @@ let
         )
         // backupIn "web"
         // {
-          count = own.count or 2;
+          count = own.count or (if isExclusive then 1 else 2);
         };
       task = processOf "web" own;
     };

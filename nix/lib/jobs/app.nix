@@ -122,6 +122,19 @@ let
           "settings"
           name
         ] "the app's variables and floe's checks depend on the default: remove it";
+      toList = value: if builtins.isList value then value else [ value ];
+      # The volume has the version in its name, and pkgs.postgresql moves on with nixpkgs. Another major version cannot read the files.
+      ofPackage =
+        package:
+        let
+          found = builtins.match "(.*/[0-9a-z]{32}-)?postgresql(-and-plugins)?-([0-9]+)([^0-9].*)?" (
+            package.name or (toString package)
+          );
+          major = builtins.elemAt found 2;
+          stated = toString postgres.version;
+        in
+        errorIf (found != null && major != stated) [ "postgres" "package" ]
+          "the package has PostgreSQL ${major}, but version is ${stated}: use pkgs.postgresql_${stated}";
       ofServer =
         key:
         let
@@ -145,6 +158,11 @@ let
       "listen_addresses"
       "port"
     ]
+    ++ concatMap ofPackage (if postgres ? package then toList postgres.package else [ ])
+    ++ errorIf (app.web.exclusive or false && app.web.count or 1 > 1) [
+      "web"
+      "count"
+    ] "an exclusive site has one instance: remove count or exclusive"
     ++ needs "count" (postgres.count or 1 > 1) "Patroni"
     ++ needs "archive" (postgres.archive or false) "pgBackRest"
     ++ errorIf (postgres.archive or false && !(app.backup or true)) [

@@ -6,7 +6,7 @@
     package = pkgs.busybox;
     postgres = {
       version = 17;
-      package = pkgs.postgresql;
+      package = pkgs.postgresql_17;
     };
     web = {
       command = "httpd -f -p $PORT -h /files";

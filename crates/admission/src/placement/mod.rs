@@ -146,7 +146,7 @@ fn lacks(declared: &Declaration, job: &Job, nodes: &[&Node], state: &State) -> V
     {
         found.insert(format!("no host serves {name}: set ingress = true for one"));
     }
-    if !declared.has_backup_repository && job.task_groups.iter().any(|group| group.backup.is_some()) {
+    if !declared.has_backup_repository && job.task_groups.iter().any(crate::backups::wants_backups) {
         found.insert("it has a backup block, and there is no repository: set cluster.backup".to_owned());
     }
     for request in job.task_groups.iter().flat_map(|group| group.volumes.values()) {

@@ -4,6 +4,7 @@
 //! the step has ended. After an agent restart the same request starts the step again, so every step is safe to repeat. A request for
 //! another step of the operation first cancels the one that is running.
 
+use floe_model::backup_policy::Database;
 use floe_model::{AllocId, Namespace, Nanos, VolumeId, volume_operation::VolumeSet};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -117,6 +118,37 @@ pub enum VolumeStep {
     },
     /// Warns of what would keep a backup from holding the data. It runs a preset's probe, if there is one, and belongs to no operation.
     Probe(Option<Box<StepCommand>>),
+    /// Searches the volume for databases in use, of which a live copy could be damaged.
+    Inspect {
+        /// Which databases count.
+        guarded: Guarded,
+        /// The presets that may dump the volume, each with its probe.
+        presets: Vec<(Database, StepCommand)>,
+    },
+}
+
+/// The databases that a live backup must not copy while they are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Guarded {
+    /// None.
+    #[default]
+    Nothing,
+    /// Only SQLite. A `before` command can prepare a server for a copy of its files, but SQLite has no such mode.
+    Sqlite,
+    /// All that the node recognizes.
+    All,
+}
+
+/// How a volume can be saved, as `Inspect` has found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Method {
+    /// By a live copy, because no database is in use.
+    #[default]
+    Live,
+    /// By this preset's dump.
+    Dump(Database),
+    /// Only by a copy of one instant.
+    Instant,
 }
 
 /// A command to run in a task.
@@ -170,6 +202,12 @@ pub struct StepBackup {
     /// For a CSI volume, the ID that its provider gave it.
     #[serde(default)]
     pub external_id: String,
+    /// The step fails if one of these databases is written during the copy.
+    #[serde(default)]
+    pub guarded: Guarded,
+    /// Whether the default policy's schedule has started the backup.
+    #[serde(default)]
+    pub is_default: bool,
 }
 
 /// The state of a step.
@@ -209,4 +247,6 @@ pub struct StepResult {
     pub warning: String,
     /// Whether `Restore` needs its staging directory in the volume.
     pub is_staged_inside: bool,
+    /// What `Inspect` has found.
+    pub method: Method,
 }

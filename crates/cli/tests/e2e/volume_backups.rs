@@ -1,6 +1,7 @@
 //! Volume backups and restores through the CLI, with real restic and a directory repository.
 
 mod catalog;
+mod databases;
 pub(crate) mod fixtures;
 mod outcome;
 mod removal;

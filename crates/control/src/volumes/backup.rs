@@ -24,7 +24,7 @@ pub fn with_rest_of_set(state: &State, mut first: DataOperation) -> Vec<DataOper
 pub fn dump_kind(state: &State, backup: &DataOperation) -> Option<String> {
     let kind = backup.policy.as_ref()?.dump_kind().filter(|_| backup.consistency == Consistency::Live)?;
     let key = backup.volume.key();
-    let VolumePolicy { job, group, alloc_name, policy } = state.known_volume(&key)?.policy?;
+    let VolumePolicy { job, group, alloc_name, policy, .. } = state.known_volume(&key)?.policy?;
     let is_at_rest = job.stop && state.running_users(&key).next().is_none();
     (backup.volume.is_named_by(&policy.dumped(job.group(&group)?, &alloc_name)?) && !is_at_rest).then(|| kind.to_owned())
 }

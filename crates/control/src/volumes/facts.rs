@@ -2,6 +2,7 @@
 
 use super::{
     fetch::{self, Fetch},
+    inspection::Inspection,
     scratch::{self, ScratchState},
 };
 use floe_model::{
@@ -82,6 +83,8 @@ pub enum Companion {
 /// The circumstances of one operation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Facts {
+    /// What a live backup may do about a database.
+    pub inspection: Inspection,
     /// Its scratch task.
     pub scratch: ScratchState,
     /// For a move, whether the target has the images of the tasks.
@@ -154,6 +157,7 @@ impl Facts {
             restored.iter().flatten().flat_map(|known| &known.users).filter_map(|u| start_of(state, operation, u)).collect();
         Self {
             starts_users,
+            inspection: Inspection::of(state, operation),
             scratch: ScratchState::of(state, operation),
             fetch: fetch::of_move(state, operation),
             prolongs_stop: crate::releases::waits_stopped_for(state, operation),
@@ -181,11 +185,11 @@ impl Facts {
 /// Keeps a set in step: no operation works on a phase before all have reached it. The first begins before the others and ends after them.
 pub(super) fn awaits_set(operation: &DataOperation, rest: &[&DataOperation]) -> bool {
     use OperationPhase::{
-        After, Before, Cleanup, Commit, Copy, Done, Dump, FinalCopy, Load, Prepare, Resume, Shutdown, Snapshot, Stop, Swap,
+        After, Before, Cleanup, Commit, Copy, Done, Dump, FinalCopy, Load, Prepare, Resume, Shutdown, Snapshot, Stop, Swap, Verify,
     };
     let order: &[OperationPhase] = match operation.consistency {
         Consistency::Snapshot => &[Prepare, Before, Snapshot, After, Copy, Cleanup, Done],
-        _ => &[Prepare, Before, Dump, Copy, Load, Shutdown, Stop, FinalCopy, Swap, Commit, Resume, After, Cleanup, Done],
+        _ => &[Prepare, Verify, Before, Dump, Copy, Load, Shutdown, Stop, FinalCopy, Swap, Commit, Resume, After, Cleanup, Done],
     };
     let position = |op: &DataOperation| order.iter().position(|phase| *phase == op.phase);
     let mut level = rest.iter().filter(|other| other.phase == operation.phase);
@@ -193,6 +197,8 @@ pub(super) fn awaits_set(operation: &DataOperation, rest: &[&DataOperation]) -> 
         || match operation.phase {
             Prepare | Commit => level.any(|other| !other.is_follower()),
             Copy | FinalCopy => level.filter(|other| other.id < operation.id).count() >= MAX_COPIES_PER_NODE,
+            // One at a time, so that each knows what the others have chosen.
+            Verify => level.any(|other| other.id < operation.id),
             Cleanup => !operation.is_follower() && level.next().is_some(),
             _ => false,
         }

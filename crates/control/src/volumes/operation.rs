@@ -2,7 +2,8 @@
 //!
 //! | operation | phases | after a failure or cancel |
 //! |---|---|---|
-//! | `live` backup | prepare, before, copy or dump, after, cleanup | undo, after, cleanup |
+//! | `live` backup | prepare, verify, before, copy or dump, after, cleanup | undo, after, cleanup |
+//! | `live` backup of a database in use | becomes a dump or a `stop` backup in verify | the same |
 //! | dump for an upgrade | shutdown follows dump | the same |
 //! | `stop` backup | prepare, before, copy, stop, final-copy, resume, after, cleanup | the same |
 //! | `snapshot` backup | prepare, before, snapshot, after, copy, cleanup | the same; `after` runs once |
@@ -19,11 +20,12 @@
 use super::{
     facts::{Companion, Facts, Presence, Resumption, worked_on},
     fetch::{FETCH_TIMEOUT, Fetch},
+    inspection::{PossibleDump, is_live_copy},
     scratch::ScratchState,
 };
 use floe_model::{
     AllocId, Nanos, Timestamp, VolumeId,
-    backup_policy::Consistency,
+    backup_policy::{Consistency, Database},
     volume_operation::{DataOperation, OperationKind as Kind, OperationPhase as Phase},
 };
 use floe_state::{
@@ -45,6 +47,8 @@ pub const COMPANION_TIMEOUT: Nanos = Nanos::from_secs(30);
 pub const SETTLE_TIME: Nanos = Nanos::from_secs(2);
 /// How long a scheduled backup waits for a replica that is down.
 pub const REPLICA_TIMEOUT: Nanos = Nanos::from_secs(30);
+/// How long a backup that has chosen to stop tasks waits for a batch job among them.
+pub const BATCH_TIMEOUT: Nanos = Nanos::from_mins(5);
 /// How long a scratch task may wait for capacity.
 const PLACEMENT_TIMEOUT: Nanos = Nanos::from_secs(30);
 /// How long it may take to start, which includes its pull, or to stop.
@@ -90,6 +94,7 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "floe-api's `VolumeStep` describes them")]
 pub enum Step {
+    Inspect(Vec<PossibleDump>),
     Before(AllocId),
     After(AllocId),
     Snapshot,
@@ -133,6 +138,10 @@ pub struct Results {
     pub warning: String,
     /// Whether a restore needs its staging directory in the volume.
     pub is_staged_inside: bool,
+    /// Whether the volume has a database in use.
+    pub has_database: bool,
+    /// The preset that can dump it.
+    pub preset: Option<Database>,
 }
 
 /// One leader's timers for one operation.
@@ -364,6 +373,7 @@ fn work(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         (Phase::Prepare, Kind::Move) => propose(change(op, Phase::Copy)),
         (Phase::Prepare | Phase::Before | Phase::After, _) if op.is_follower() => finish(op, facts, Results::default()),
         (Phase::Prepare, _) => Action::OpenRepository,
+        (Phase::Verify, Kind::Backup) => Action::Call(Step::Inspect(facts.inspection.dumps.clone())),
         (Phase::Before | Phase::After, _) => command(op, facts, elapsed),
         (Phase::Snapshot, _) => Action::Call(Step::Snapshot),
         (Phase::Dump, _) => dump(op, facts, elapsed),
@@ -451,6 +461,13 @@ fn stop(op: &DataOperation, facts: &Facts, elapsed: Nanos) -> Action {
         let node = &op.volume.node_name;
         return match facts.source {
             _ if facts.awaits_sibling || facts.companion >= Companion::Copying => Action::Wait(OTHER_VOLUMES.to_owned()),
+            _ if let Some(batch) = &facts.inspection.batch => match elapsed < BATCH_TIMEOUT {
+                true => Action::Wait(format!("waiting for {batch} to end")),
+                false => fail(
+                    op,
+                    format!("its database can only be saved with its tasks stopped, and {batch} did not end within {BATCH_TIMEOUT}"),
+                ),
+            },
             Presence::Down | Presence::Gone if op.kind != Kind::Restore || op.is_in_place() => {
                 if elapsed < NODE_TIMEOUT {
                     Action::Wait(format!("waiting for node {node}"))
@@ -480,7 +497,23 @@ fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
     let mut advance = Advance { warning: Some(results.warning).filter(|w| !w.is_empty()), ..change(op, next_phase(op)) };
     match (op.phase, op.kind) {
         (Phase::Prepare, _) if !results.volume.is_empty() => (advance.to, advance.target_id) = (Phase::Prepare, Some(results.volume)),
-        (Phase::Prepare, Kind::Backup) => advance.alloc_id.clone_from(&facts.command_alloc),
+        (Phase::Prepare, Kind::Backup) => {
+            advance.alloc_id.clone_from(&facts.command_alloc);
+            if facts.inspection.is_due {
+                advance.to = Phase::Verify;
+            }
+        }
+        (Phase::Verify, Kind::Backup) if results.has_database => {
+            match facts.inspection.dumps.iter().find(|dump| Some(dump.preset) == results.preset) {
+                Some(dump) => (advance.policy, advance.alloc_id) = (Some(Box::new(dump.policy.clone())), Some(dump.alloc.clone())),
+                None if facts.inspection.is_shared => {
+                    let advice = "give its job a backup block with database, or use a management token and -consistency stop";
+                    return fail(op, format!("it has a database in use, and a stop would reach another namespace's tasks: {advice}"));
+                }
+                None => advance.stops_for_database = true,
+            }
+        }
+        (Phase::Before, Kind::Backup) if is_live_copy(op) && facts.inspection.set_stops => advance.stops_for_database = true,
         (Phase::Copy, Kind::Backup) if op.consistency == Consistency::Stop => advance.transferred_bytes = Some(results.bytes_added),
         (Phase::Copy | Phase::Dump | Phase::FinalCopy, Kind::Backup) => {
             advance.transferred_bytes = Some(op.transferred_bytes.saturating_add(results.bytes_added));
@@ -516,7 +549,7 @@ fn next_phase(op: &DataOperation) -> Phase {
     let uses_snapshot = op.consistency == Consistency::Snapshot;
     match (op.kind, op.phase) {
         (_, Phase::FinalCopy | Phase::Swap | Phase::Commit) if !op.stopped.is_empty() || op.set.is_some() => Phase::Resume,
-        (Kind::Backup, Phase::Prepare) => Phase::Before,
+        (Kind::Backup, Phase::Prepare | Phase::Verify) => Phase::Before,
         (Kind::Backup, Phase::Before) if !op.dump.is_empty() => Phase::Dump,
         (Kind::Backup, Phase::Before) if uses_snapshot => Phase::Snapshot,
         (Kind::Backup, Phase::After) if uses_snapshot && !is_aborted(op) => Phase::Copy,
@@ -572,7 +605,7 @@ fn abort(op: &DataOperation, error: Option<String>) -> Action {
     let to = match (op.kind, op.phase) {
         (_, Phase::Prepare) if op.creates_target => Phase::Cleanup,
         (_, Phase::Prepare) => Phase::Done,
-        (Kind::Backup, Phase::After) => Phase::Cleanup,
+        (Kind::Backup, Phase::Verify | Phase::After) => Phase::Cleanup,
         (Kind::Backup, Phase::Copy) if op.consistency == Consistency::Snapshot => Phase::Cleanup,
         _ => Phase::Undo,
     };

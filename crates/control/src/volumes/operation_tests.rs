@@ -4,12 +4,13 @@
 use super::{
     facts::{Companion, Facts, MAX_COPIES, MAX_SFTP_CONNECTIONS, Presence, Resumption, awaits_set, is_queued},
     fetch::Fetch,
+    inspection::{Inspection, PossibleDump},
     operation::{Action, Response, Results, Run, Step},
     scratch::ScratchState,
 };
 use floe_model::{
     Nanos, Timestamp,
-    backup_policy::{BackupPolicy, Consistency},
+    backup_policy::{BackupPolicy, Consistency, Database},
     volume_operation::{DataOperation, OperationKind, OperationPhase as Phase, VolumeKind, VolumeRef, VolumeSet},
 };
 use floe_state::volume_operations::{Advance, HoldAction};
@@ -41,6 +42,10 @@ fn apply(op: &mut DataOperation, advance: Advance) {
         HoldAction::Commit => (op.is_committed, op.release_time) = (true, Timestamp(2)),
         HoldAction::None | HoldAction::AbandonTarget => {}
     }
+    if advance.stops_for_database {
+        op.consistency = Consistency::Stop;
+    }
+    op.dump += advance.policy.and_then(|policy| policy.dump_kind()).unwrap_or_default();
     op.outage += &advance.outage.unwrap_or_default();
     op.error += &advance.error.unwrap_or_default();
     op.warning += &advance.warning.unwrap_or_default();
@@ -80,6 +85,7 @@ fn run(mut op: DataOperation, mut inject: impl FnMut(&mut DataOperation, &mut Fa
                 let name = if is_preliminary { "preliminary" } else { "backup" };
                 (name.to_owned(), Results { snapshot: name.to_owned(), ..Results::default() })
             }
+            Action::Call(Step::Inspect(_)) => ("inspect".to_owned(), Results::default()),
             Action::Call(step) => (format!("{step:?}").to_lowercase().replace("(\"db\")", ""), Results::default()),
         };
         lines.push(line);
@@ -354,5 +360,28 @@ fn a_final_pass_ends_when_it_makes_no_progress() {
             matches!(run.step(&op, &Facts::default(), Some(Response::Running), now), Action::Advance(advance) if advance.to == Phase::Undo)
         });
         assert_eq!(end, Some(expected));
+    }
+}
+
+#[test]
+fn a_live_backup_of_a_database_in_use_becomes_a_dump_or_stops_the_tasks() {
+    let policy = BackupPolicy { database: Some(Database::Sqlite), ..BackupPolicy::default() };
+    let dumps = vec![PossibleDump { preset: Database::Sqlite, policy, alloc: "db".into(), probe: Vec::new() }];
+    let due = Inspection { is_due: true, dumps, ..Inspection::default() };
+    let stopping = "open inspect preliminary [Hold] backup [Lift] finish";
+    for (inspection, has_database, preset, expected, error) in [
+        (due.clone(), false, None, "open inspect backup finish", ""),
+        (due.clone(), true, Some(Database::Sqlite), "open inspect dump finish", ""),
+        (due.clone(), true, None, stopping, ""),
+        (Inspection { set_stops: true, ..due.clone() }, false, None, stopping, ""),
+        (Inspection { is_shared: true, ..due.clone() }, true, None, "open inspect finish", "another namespace"),
+        (Inspection { batch: Some("import".to_owned()), ..due }, true, None, "open inspect preliminary undo finish", "import did not end"),
+    ] {
+        let (transcript, op) = run(DataOperation { policy: None, ..backup(Consistency::Live) }, |op, facts| {
+            facts.inspection = inspection.clone();
+            (op.phase == Phase::Verify).then(|| Response::Done(Results { has_database, preset, ..Results::default() }))
+        });
+        assert_eq!(transcript, expected);
+        assert!(op.error.contains(error) && op.error.is_empty() == error.is_empty(), "{}", op.error);
     }
 }

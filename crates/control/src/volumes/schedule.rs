@@ -3,10 +3,13 @@
 use crate::cron::Schedule;
 use floe_errors::Backoff;
 use floe_model::{
-    Nanos, Timestamp,
-    volume_operation::{RepositoryStatus, VolumeBackupStatus},
+    AllocClientStatus, Allocation, Nanos, Timestamp,
+    volume_operation::{RepositoryStatus, VolumeBackupStatus, VolumeRef},
 };
+use floe_state::{State, known_volumes::VolumePolicy};
 
+/// How long a volume's writer has been up at its first backup. That leaves a new app the time to create its files.
+pub const FIRST_BACKUP_DELAY: Nanos = Nanos::from_mins(1);
 /// The delay before the first retry of a backup. It doubles with each failure.
 pub const FIRST_RETRY: Nanos = Nanos::from_mins(1);
 /// The longest delay between retries of a backup, and the delay after failed maintenance.
@@ -34,10 +37,37 @@ pub fn due_backup(schedule: &Schedule, submitted: Timestamp, status: Option<&Vol
     (now >= status.last_attempt.plus(delay)).then_some(status.last_scheduled)
 }
 
-/// The scheduled time for which a drill should start now. The first follows the first scheduled backup.
+/// Whether the default policy waits for the end of a cron's run. A volume that only a weekly cron writes has a writer only around its runs, so
+/// its backup is due as soon as a run starts, and would lack what that run writes.
+pub fn awaits_run(state: &State, policy: &VolumePolicy) -> bool {
+    policy.is_default && !policy.job.parent_id.is_empty() && state.allocs_of_job(&policy.job.key()).any(|alloc| !alloc.is_terminal())
+}
+
+/// Whether a volume that has never been saved gets its first backup now, ahead of its schedule. Until then, the loss of its node would lose
+/// all of its data.
+pub fn is_first_backup_due(state: &State, volume: &VolumeRef, policy: &VolumePolicy, now: Timestamp) -> bool {
+    let has_begun = |status: &VolumeBackupStatus| status.last_backup.is_some() || !status.last_scheduled.is_never();
+    if state.volume_status(&volume.key()).is_some_and(|status| has_begun(status)) {
+        return false;
+    }
+    let has_written = |alloc: &Allocation| {
+        let completed = (alloc.client_status == AllocClientStatus::Complete).then_some(Timestamp(alloc.modify_time));
+        let since = alloc.up_since().or(completed.filter(|_| policy.job.job_type.is_batch()));
+        alloc.name == policy.alloc_name && since.is_some_and(|since| now.since(since) >= FIRST_BACKUP_DELAY)
+    };
+    // A backup may pause the tasks, whose health a release or a deployment is judging.
+    let is_changing = || {
+        state.latest_deployment(&policy.job.key()).is_some_and(|deployment| deployment.is_active())
+            || state.releases().any(|release| release.is_running() && release.namespace == policy.job.namespace)
+    };
+    state.allocs_of_job(&policy.job.key()).any(|alloc| has_written(alloc)) && !is_changing()
+}
+
+/// The scheduled time for which a drill should start now. The first follows the first backup that the schedule has started at its time,
+/// because a database may have no table yet at the one before.
 pub fn due_drill(schedule: &Schedule, submitted: Timestamp, status: &VolumeBackupStatus, now: Timestamp) -> Option<Timestamp> {
     let latest = status.last_backup.as_ref().and(schedule.latest_until(now))?;
-    let is_due = status.drill.as_ref().map_or(latest >= submitted || !status.last_scheduled.is_never(), |drill| {
+    let is_due = status.drill.as_ref().map_or(latest >= submitted || status.last_scheduled >= submitted, |drill| {
         latest > drill.last_attempt || (drill.last_success < drill.last_attempt && now >= drill.last_attempt.plus(DRILL_RETRY))
     });
     is_due.then_some(latest)

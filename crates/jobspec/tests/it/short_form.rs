@@ -8,7 +8,7 @@ fn read(source: &str) -> Result<JobFile, ParseErrors> {
     Ok(parse_jobs(&ParseInput::text(source, "jobs.nix", Format::Nix))?)
 }
 
-/// A sample without a record gets one. No setting overwrites a record, because an upgrade must never change a file's jobs.
+/// A sample without a record gets one. No setting overwrites a record, because a change to a file's jobs needs a step in the changelog.
 #[test]
 fn expansions_are_frozen_valid_and_the_same_in_the_long_form() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../formats/apps");
@@ -67,6 +67,11 @@ fn a_mistake_is_named_by_its_key_and_line() {
         ("postgres = { version = 17; settings.port = 5433; };", "app.postgres.settings.port: the app's variables"),
         ("web.port = 80; volumes.a = \"/a:ro\";", "app.volumes.a: expected an absolute path"),
         ("web.port = 80; volumes.a = \"/local\";", "app.volumes.a: each task has a directory"),
+        ("web = { port = 80; count = 2; exclusive = true; };", "app.web.count: an exclusive site has one instance"),
+        (
+            "postgres = { version = 17; package = { outPath = \"/nix/store/a\"; name = \"postgresql-18.7\"; }; };",
+            "app.postgres.package: the package has PostgreSQL 18, but version is 17",
+        ),
         ("postgres = 17; mariadb = 11;", "app.mariadb: an app has one database"),
         ("volumes.a = \"/a\";", "app.volumes: volumes need web or a worker"),
         ("volumes.a = \"a\";", "app.volumes.a: expected an absolute path"),

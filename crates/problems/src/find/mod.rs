@@ -130,6 +130,6 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(csi::check(state, now));
     found.extend(databases::check(state, now));
     found.extend(volume_data::check(state));
-    found.extend(volumes::check(state, now));
+    found.extend(volumes::check(state, observed.has_repository, now));
     found
 }

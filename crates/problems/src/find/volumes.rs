@@ -29,9 +29,9 @@ const RESTART_TIME: Nanos = Nanos::from_mins(2);
 const COPY_TIME: Nanos = Nanos::from_hours(24);
 const STEP_TIME: Nanos = Nanos::from_hours(1);
 
-pub(super) fn check(state: &State, now: Timestamp) -> Vec<Finding> {
+pub(super) fn check(state: &State, has_repository: bool, now: Timestamp) -> Vec<Finding> {
     let mut found = Vec::new();
-    let policies = state.due_policies().into_iter().filter(|(_, policy)| policy.is_scheduled());
+    let policies = state.due_policies().into_iter().filter(|(_, policy)| policy.is_scheduled() && (has_repository || !policy.is_default));
     let scheduled: BTreeMap<_, _> = policies.map(|(volume, policy)| (volume.key(), (volume, policy))).collect();
     for (key, (volume, policy)) in &scheduled {
         let status = state.volume_status(key).map(|status| &**status);
@@ -125,7 +125,7 @@ fn failed_drills(state: &State) -> Vec<Finding> {
     let describe = |status: &VolumeBackupStatus| {
         let drill = status.drill.as_ref().filter(|drill| !drill.error.is_empty())?;
         let volume = Some(&status.volume).filter(|volume| !state.is_secondary_copy(volume))?;
-        let block = state.known_volume(&volume.key())?.policy.filter(|block| block.policy.uses_scratch() && !block.job.stop)?;
+        let block = state.known_volume(&volume.key())?.policy.filter(|block| block.can_drill(Some(status)) && !block.job.stop)?;
         let found = finding(volume, &block.job.id, Kind::DrillFailed, Severity::Warning, &format!("The restore drill of {volume} failed"))
             .cause("Its backups may not be restorable; floe volume status shows why.")
             .causes((!drill.last_success.is_never()).then(|| format!("A drill last worked at {}.", time(drill.last_success))));
@@ -140,7 +140,7 @@ fn scheduled_since(state: &State, policy: &VolumePolicy) -> Timestamp {
     let key = policy.job.key();
     let has_schedule = |job: &Job| {
         let block = job.group(&policy.group).and_then(|group| group.backup.as_ref());
-        !job.stop && block.is_some_and(|block| block.periodic() == policy.policy.periodic())
+        !job.stop && (policy.is_default || block.is_some_and(|block| block.periodic() == policy.policy.periodic()))
     };
     let submitted = state.job_versions(&key).iter().take_while(|job| has_schedule(job)).map(|job| job.submit_time).min();
     let placed = state.allocs_of_job(&key).filter(|alloc| alloc.name == policy.alloc_name).map(|alloc| alloc.create_time).min();

@@ -49,8 +49,9 @@ impl Controller for DrillSchedule {
 }
 
 fn due(state: &State, volume: &VolumeRef, block: &VolumePolicy, now: Timestamp) -> Option<Timestamp> {
-    let schedule = Schedule::parse(&block.policy.drills().filter(|_| !block.job.stop)?).ok()?;
-    let time = due_drill(&schedule, Timestamp(block.job.submit_time), state.volume_status(&volume.key())?, now)?;
+    let status = state.volume_status(&volume.key())?;
+    let schedule = Schedule::parse(&block.drills(Some(status))?).ok()?;
+    let time = due_drill(&schedule, Timestamp(block.job.submit_time), status, now)?;
     is_free(state, volume).then_some(time)
 }
 

@@ -7,7 +7,7 @@ use crate::core::{
     volume_operations::{Activity, propose, repository, steps},
 };
 use floe_api::{
-    rpc::{StepBackup, StepCommand, StepStatus, VolumeStep},
+    rpc::{Guarded, Method, StepBackup, StepCommand, StepStatus, VolumeStep},
     types::VolumeProgress,
 };
 use floe_consensus::fault_injection::{self, Bug};
@@ -15,6 +15,7 @@ use floe_control::{
     apps::migrations,
     volumes::{
         facts::{Facts, MAX_SFTP_CONNECTIONS, worked_on},
+        inspection::{PossibleDump, is_inspected},
         operation::{Action, Response, Results, Run, Step},
         presets, scratch, scratch_job,
     },
@@ -39,6 +40,9 @@ use tokio::{sync::OwnedRwLockReadGuard, time::Instant};
 const PAUSE: Duration = Duration::from_millis(500);
 /// The same while an operation keeps tasks stopped or locked, or measures their downtime.
 const SHORT_PAUSE: Duration = Duration::from_millis(25);
+
+/// How long a preset's probe may take before the backup stops the tasks instead.
+const PROBE_TIMEOUT: Nanos = Nanos::from_mins(1);
 
 /// Drives one operation, one action per pass.
 pub(crate) struct Driver {
@@ -198,6 +202,8 @@ impl Driver {
                 snapshot: r.snapshot,
                 warning: r.warning,
                 is_staged_inside: r.is_staged_inside,
+                has_database: r.method != Method::Live,
+                preset: if let Method::Dump(preset) = r.method { Some(preset) } else { None },
                 ..Results::default()
             }),
             Ok(StepStatus::Failed(error)) => Response::Failed(format!("node {}: {error}", node.name)),
@@ -247,15 +253,28 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
         migrations: migrations::of_backup(&state, &op.volume),
         is_temporary: state.namespace(&op.volume.namespace).is_some_and(|own| own.meta.contains_key(TEMPORARY_BACKUPS_KEY)),
         external_id: state.data_id(&op.volume.key()).filter(|_| op.volume.is_csi()).unwrap_or_default().to_owned(),
+        is_default: !op.scheduled_for.is_never()
+            && state.known_volume(&op.volume.key()).and_then(|known| known.policy).is_some_and(|own| own.is_default),
         ..StepBackup::default()
+    };
+    let guarded = match is_inspected(&state, op) {
+        true if policy.before.is_empty() => Guarded::All,
+        true => Guarded::Sqlite,
+        false => Guarded::Nothing,
     };
     let dump =
         |command: StepCommand| StepBackup { consistency: "dump".to_owned(), dump: Some((op.dump.clone(), command.into())), ..backup() };
     match step {
+        Step::Inspect(dumps) => {
+            let probe = |PossibleDump { preset, policy, alloc, probe }| {
+                (preset, StepCommand { task: policy.task, timeout: PROBE_TIMEOUT, ..command("probe", alloc, &probe) })
+            };
+            VolumeStep::Inspect { guarded, presets: dumps.into_iter().map(probe).collect() }
+        }
         Step::Before(alloc) => VolumeStep::Command(command("before", alloc, &policy.before)),
         Step::After(alloc) => VolumeStep::Command(command("after", alloc, &policy.after)),
         Step::Snapshot => VolumeStep::Snapshot,
-        Step::Backup { is_preliminary } => VolumeStep::Backup(StepBackup { is_preliminary, ..backup() }),
+        Step::Backup { is_preliminary } => VolumeStep::Backup(StepBackup { is_preliminary, guarded, ..backup() }),
         Step::Dump(alloc) => {
             let words = group(&alloc).map(|group| presets::dump(&policy, group)).unwrap_or_default();
             let salvage = group(&alloc).and_then(|group| presets::salvage(&policy, group));

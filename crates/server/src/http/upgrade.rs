@@ -8,10 +8,10 @@ use crate::core::ServerConfig;
 use axum::http::StatusCode;
 use floe_api::{
     Reason,
-    upgrade::{OldBehaviour, UpgradeStatus},
+    upgrade::{JoiningVolume, OldBehaviour, UpgradeStatus},
 };
 use floe_model::{
-    Job, Node,
+    DATA_SAFETY_SINCE, Job, Node,
     behaviour::{Behaviour, Scope},
     container::compose::has_compose_settings,
     node::REVISION_ATTRIBUTE,
@@ -49,7 +49,25 @@ async fn read_status(ctx: &Ctx) -> Result<UpgradeStatus, Failure> {
     status.outdated_clients = nodes.filter(|node| is_behind(node, config)).map(|node| node.name.clone()).collect();
     status.outdated_clients.sort();
     status.old_behaviours = Behaviour::ALL.iter().filter_map(|behaviour| in_force(&state, *behaviour)).collect();
+    if cluster_version < DATA_SAFETY_SINCE && ctx.server()?.backups().repository().is_some() {
+        status.joining_volumes = joining_volumes(ctx, &state);
+    }
     Ok(status)
+}
+
+fn joining_volumes(ctx: &Ctx, state: &State) -> Vec<JoiningVolume> {
+    let mut joining = Vec::new();
+    for (volume, policy) in state.default_policies() {
+        if policy.is_scheduled() && ctx.check_capability(&policy.job.namespace, floe_model::acl::Capability::HostVolumeRead).is_ok() {
+            let mut row = JoiningVolume::default();
+            (row.namespace, row.job_id) = (policy.job.namespace.clone(), policy.job.id.clone());
+            row.volume = super::volume_backups::views::location(&volume.lasting());
+            row.size_bytes =
+                state.volume_status(&volume.key()).filter(|status| !status.size_time.is_never()).map(|status| status.size_bytes);
+            joining.push(row);
+        }
+    }
+    joining
 }
 
 /// Whether the node runs an earlier release than this server.

@@ -169,7 +169,7 @@ impl World {
             VolumeStep::CopyLive | VolumeStep::CopyFinal => disk.content = self.read_source(operation)?,
             VolumeStep::Undo => disk.content = take(&mut disk.replaced).unwrap_or(disk.content),
             VolumeStep::Finish | VolumeStep::Keep => drop(take(&mut disk.replaced)),
-            VolumeStep::StageDrill { .. } | VolumeStep::Reclaim { .. } | VolumeStep::Probe(_) => {
+            VolumeStep::StageDrill { .. } | VolumeStep::Reclaim { .. } | VolumeStep::Probe(_) | VolumeStep::Inspect { .. } => {
                 return Err("not simulated".to_owned());
             }
             VolumeStep::Load { .. } if disk.staged.is_none() => return Err("no dump was staged".to_owned()),

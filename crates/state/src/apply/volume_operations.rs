@@ -10,7 +10,7 @@ use crate::{
 use floe_model::{
     AllocClientStatus, AllocId, Namespace, Timestamp,
     app::APPS_SINCE,
-    backup_policy::BackupPolicy,
+    backup_policy::{BackupPolicy, Consistency},
     ids::short,
     volume_operation::{
         BackupRecord, DataOperation, HoldReason, OperationKind, OperationPhase, OperationStatus, VOLUME_SETS_SINCE, VolumeBackupStatus,
@@ -411,6 +411,8 @@ fn merge_results(operation: &mut DataOperation, advance: &Advance, now: Timestam
         up_for,
         outage,
         keeps_nothing,
+        stops_for_database,
+        policy,
         id: _,
         from,
         to: _,
@@ -425,6 +427,12 @@ fn merge_results(operation: &mut DataOperation, advance: &Advance, now: Timestam
         warning,
     } = advance.clone();
     operation.replaced.take_if(|_| keeps_nothing);
+    if stops_for_database {
+        (operation.consistency, operation.stops_for_database) = (Consistency::Stop, true);
+    }
+    if let Some(policy) = policy {
+        (operation.dump, operation.policy) = (policy.dump_kind().unwrap_or_default().to_owned(), Some(*policy));
+    }
     operation.scratch.take_if(|_| from == OperationPhase::Shutdown);
     operation.resume_time =
         up_for.map(|time| Timestamp(now.0.saturating_sub(time.0)).max(operation.release_time)).or(operation.resume_time);

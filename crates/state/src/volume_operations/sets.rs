@@ -17,6 +17,11 @@ impl DataChange {
         }
     }
 
+    /// Whether this makes a live backup a dump or a `stop` backup, which needs [`floe_model::DATA_SAFETY_SINCE`].
+    pub(crate) fn changes_method(&self) -> bool {
+        matches!(self, Self::Advance(advance) if advance.policy.is_some() || advance.stops_for_database)
+    }
+
     /// Whether this starts an operation that needs [`floe_model::backup_policy::CSI_BACKUPS_SINCE`].
     pub(crate) fn needs_csi_backups(&self) -> bool {
         let operations = match self {
@@ -38,11 +43,11 @@ impl State {
     /// block, those that have the same writers, or had them until a purge.
     pub fn saved_with(&self, volume: &VolumeRef) -> Vec<VolumeRef> {
         let mut others = self.volumes_on(Some(&volume.node_id));
-        // Only a block puts a CSI volume into a set.
+        // Only a policy puts a CSI volume into a set.
         let covered = self.csi_data_volumes().into_iter().filter(|known| known.policy.is_some() && known.volume.node_id == volume.node_id);
         others.extend(covered.map(|known| (known.volume.key(), known)));
         let writers = |known: &KnownVolume| -> BTreeSet<_> {
-            match &known.policy {
+            match known.policy.as_ref().filter(|policy| !policy.is_default) {
                 Some(policy) => [(policy.job.key(), policy.alloc_name.clone())].into(),
                 None if known.users.is_empty() => {
                     self.claims_on(&known.volume.key()).iter().map(|claim| (claim.job_key(), claim.alloc_name.clone())).collect()
@@ -57,7 +62,7 @@ impl State {
             let is_moved = other.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved);
             !is_moved
                 && !other.volume.name.contains("${")
-                && other.policy.is_some() == own.policy.is_some()
+                && other.policy.as_ref().map(|policy| policy.is_default) == own.policy.as_ref().map(|policy| policy.is_default)
                 && writers(other) == writers(&own)
         };
         others.into_values().filter(is_member).map(|other| VolumeRef { namespace: volume.namespace.clone(), ..other.volume }).collect()

@@ -1,10 +1,10 @@
 //! The `Backup` step.
 
-use super::{blocking, files, fs_snapshot::FsSnapshot, journal::Journal, place::Place, runner::Control};
+use super::{blocking, files, fs_snapshot::FsSnapshot, inspect::check_unwritten, journal::Journal, place::Place, runner::Control};
 use floe_api::rpc::{StepBackup, StepResult, StepVolume, StepVolumeKind};
 use floe_model::Node;
 use floe_restic::{BackupState, Repository, VolumeLabels, volume_backups};
-use std::path::PathBuf;
+use std::{path::PathBuf, time::SystemTime};
 
 pub(super) fn labels(operation: &str, volume: &StepVolume, step: &StepBackup, node: &Node) -> VolumeLabels {
     VolumeLabels {
@@ -23,6 +23,7 @@ pub(super) fn labels(operation: &str, volume: &StepVolume, step: &StepBackup, no
         release: step.release.clone(),
         migrations: step.migrations.clone(),
         is_temporary: step.is_temporary,
+        is_default: step.is_default,
         ..VolumeLabels::default()
     }
 }
@@ -46,13 +47,17 @@ pub(super) async fn run(
     let (inspected, uses_snapshot) = (place.clone(), step.consistency == "snapshot");
     let Content { path, usage, may_be_unmounted, warning } =
         blocking(move || inspect(&inspected, uses_snapshot.then_some(&journal))).await?;
-    // A dynamic volume is empty until its task writes, so only the loss of its files is suspicious.
-    if may_be_unmounted && (!labels.is_dynamic || had_data(repository, &labels).await?) {
+    // A dynamic volume is empty until its task writes, so only the loss of its files is suspicious. So it is if nobody asked for the backup.
+    if may_be_unmounted && (!(labels.is_dynamic || labels.is_default) || had_data(repository, &labels).await?) {
         return Err(format!("{} is empty, so nothing was saved: check that its disk is mounted at {}", place.volume, place.path.display()));
     }
     let labels = VolumeLabels { bytes: usage.bytes, ..labels };
     let state = if step.is_preliminary { BackupState::Preliminary } else { BackupState::Complete };
+    let start = SystemTime::now();
     let summary = repository.backup_volume(&path, (&labels, state), &control.progress()).await.map_err(|error| error.to_string())?;
+    if let Err(error) = check_unwritten(&path, step.guarded, start).await {
+        return Err(repository.disown(&labels, &summary.snapshot, error).await);
+    }
     Ok(StepResult {
         bytes: usage.bytes,
         files: usage.files,

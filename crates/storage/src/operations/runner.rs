@@ -66,6 +66,7 @@ fn is_repetition(first: &StepRequest, request: &StepRequest) -> bool {
     if let (VolumeStep::Backup(old), VolumeStep::Backup(new)) = (&first.step, &mut request.step) {
         new.release.clone_from(&old.release);
         new.migrations.clone_from(&old.migrations);
+        new.is_default = old.is_default;
     }
     *first == request
 }

@@ -34,7 +34,10 @@ pub(super) async fn unsaved_databases(client: &ApiClient) -> Vec<Advice> {
     let volumes = client.in_namespace("*").call(endpoint::VolumeOverviews, &[], &()).await.into_iter().flat_map(|all| all.value);
     let advise = |found: VolumeOverview| {
         let problem = format!("the database in volume {:?} of namespace {} is not backed up", found.volume.name, found.namespace);
-        Advice { name: "backups", finding: finding(problem, "give its group a backup block, or its Compose service x-floe.backup") }
+        Advice {
+            name: "backups",
+            finding: finding(problem, "give the cluster a backup repository, and make sure that no backup block leaves the volume out"),
+        }
     };
     volumes.filter(|found| found.is_unsaved_database).map(advise).collect()
 }

@@ -4,12 +4,12 @@ use crate::{
     args::{Global, upgrade::UpgradeCommand},
     commands::{block_on, client},
     compat,
-    output::{REGION, View, row, table},
+    output::{self, REGION, View, row, table},
 };
 use floe_api::{
     ApiClient,
     route::endpoint,
-    upgrade::{OldBehaviour, UpgradeStatus},
+    upgrade::{JoiningVolume, OldBehaviour, UpgradeStatus},
 };
 use floe_model::behaviour::Behaviour;
 use std::process::ExitCode;
@@ -28,7 +28,18 @@ pub(in crate::commands) fn command(global: &Global, command: &UpgradeCommand) ->
 async fn status(client: &ApiClient, json: bool) -> anyhow::Result<View> {
     let mut status = client.call(endpoint::UpgradeStatus, &[], &()).await?.value;
     status.old_behaviours.extend(Behaviour::ALL.iter().copied().filter(|row| compat::keeps_old(*row)).map(OldBehaviour::from));
-    View::json_or(json, &status, |status| describe(status).then(old_behaviours(&status.old_behaviours)))
+    View::json_or(json, &status, |status| {
+        describe(status).then(joining_volumes(&status.joining_volumes)).then(old_behaviours(&status.old_behaviours))
+    })
+}
+
+fn joining_volumes(all: &[JoiningVolume]) -> View {
+    let rows = table(["Namespace", "Volume", "Node", "Job", "Size"], all, |own| {
+        let size = own.size_bytes.map_or_else(|| "not measured yet".to_owned(), output::bytes);
+        row![own.namespace, own.volume.name, output::or_dash(&own.volume.node_name), own.job_id, size]
+    });
+    let advice = "These are backed up daily once the upgrade is final. To leave one out, give its group: backup { schedule = \"manual\" }";
+    rows.titled_if_any("Volumes That Join the Backups").then(View::line(advice).when(!all.is_empty()))
 }
 
 fn old_behaviours(all: &[OldBehaviour]) -> View {

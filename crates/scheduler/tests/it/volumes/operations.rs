@@ -1,5 +1,6 @@
 //! Backups, restores and moves of volumes: holds, commits and who may start them, with the real scheduler.
 
+mod defaults;
 mod properties;
 mod recovery;
 mod restores;

@@ -179,6 +179,7 @@ impl Monitor<'_> {
             machines,
             traffic: shared.traffic.clone(),
             snapshots,
+            has_repository: self.server.backups().repository().is_some(),
             repository: self.server.backups().comparison(),
             floating_ip,
             scaling: self.server.observed().scaling_errors.lock().clone(),

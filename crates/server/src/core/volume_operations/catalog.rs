@@ -9,7 +9,7 @@ use floe_model::{
     volume_operation::{BackupRecord, VolumeRef},
 };
 use floe_restic::{BackupState, Listing, SavedVolume, VolumeLabels, volume_backups};
-use floe_state::State;
+use floe_state::{State, known_volumes::VolumePolicy};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many unreadable snapshots a message names.
@@ -157,7 +157,9 @@ impl<'a> Catalog<'a> {
             // The members of a replicated database have one history.
             let is_shared = replicated.iter().any(|key| key.job.namespace == *l.namespace && key.job.id == *l.job && key.volume == l.name);
             let (node, data) = if is_shared { ("", "") } else { (l.node_name.as_str(), l.data_id.as_str()) };
-            let key = (self.is_own(l), &l.namespace, l.sort_and_name(), node, parent_of(&l.job), data);
+            // The default policy belongs to the volume, whichever of its writers a backup names.
+            let job = (!l.is_default).then(|| parent_of(&l.job));
+            let key = (self.is_own(l), &l.namespace, l.sort_and_name(), node, job, data);
             grouped.entry(key).or_default().push(backup);
         }
         let (blocks, mut histories, mut ids) = (self.state.backup_blocks(), Vec::new(), Vec::new());
@@ -172,7 +174,9 @@ impl<'a> Catalog<'a> {
             let has_data = |volume: &VolumeRef| data.is_empty() || self.state.data_id(&volume.key()).is_none_or(|id| id == data);
             // On any node, because the history from before a move follows the volume.
             let named = || blocks.iter().filter(|(volume, _)| is_own && labels.has_name_of(volume) && has_data(volume));
-            let nodes: BTreeSet<_> = named().filter(|(_, b)| parent_of(b.job.id.as_str()) == job).map(|(v, _)| &v.node_id).collect();
+            // The default policy leaves alone what a user has saved by command, or by a block that has since been removed.
+            let has_made = |block: &VolumePolicy| job.is_none_or(|job| !block.is_default && parent_of(block.job.id.as_str()) == job);
+            let nodes: BTreeSet<_> = named().filter(|(_, block)| has_made(block)).map(|(v, _)| &v.node_id).collect();
             histories.push(History {
                 policies: named().filter(|(volume, _)| nodes.contains(&volume.node_id)).map(|(_, block)| &block.policy).collect(),
                 backups: in_state(BackupState::Complete).map(|b| Saved { id: &b.id, time: b.time, set: b.labels.set.as_ref() }).collect(),

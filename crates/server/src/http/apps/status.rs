@@ -61,8 +61,9 @@ pub(super) fn of(state: &State, app: &App, now: Timestamp) -> AppStatus {
     status
 }
 
+/// The backup time of the least protected volume. One without a backup decides.
 fn oldest(times: impl Iterator<Item = Timestamp>) -> Timestamp {
-    times.filter(|time| !time.is_never()).min().unwrap_or(Timestamp::NEVER)
+    times.min_by_key(|time| (!time.is_never(), *time)).unwrap_or(Timestamp::NEVER)
 }
 
 fn job_status(state: &State, job: &Job, now: Timestamp) -> AppJob {
@@ -121,7 +122,9 @@ fn volume(state: &State, app: &App, DataUse { mount, first_release, last_release
     volume.drill = drills.min_by_key(|drill| (drill.error.is_empty(), drill.last_success));
     // The error may quote the task's output, which a reader of jobs may not see.
     volume.drill.iter_mut().filter(|drill| !drill.error.is_empty()).for_each(|drill| drill.error = "see floe volume status".to_owned());
-    volume.last_backup_time =
-        oldest(copies.iter().filter_map(|copy| Some(state.volume_status(&copy.key())?.last_backup.as_ref()?.end_time)));
+    let saved = |copy: &floe_model::volume_operation::VolumeRef| Some(state.volume_status(&copy.key())?.last_backup.as_ref()?.end_time);
+    // A member that has just joined a replicated database has no history of its own.
+    let originals = copies.iter().filter(|copy| !state.is_secondary_copy(copy));
+    volume.last_backup_time = oldest(originals.map(|copy| saved(copy).unwrap_or(Timestamp::NEVER)));
     volume
 }

@@ -270,7 +270,7 @@ fn admit_job(ctx: &Ctx, operation: Operation, job: &mut Job, ahead: &mut State) 
     Ok(warnings)
 }
 
-/// The volumes with a `backup` block in the app's registered jobs, or in those that they depend on.
+/// The volumes with a backup policy in the app's registered jobs, or in those that they depend on.
 fn backups(state: &State, deploy: &Deploy) -> Result<Vec<ReleaseBackup>, Failure> {
     let own = deploy.jobs.iter().chain(deploy.left_out(state));
     let ids: BTreeSet<JobId> = own.flat_map(|job| job.job_dependencies().map(|d| JobId::new(&d.job)).chain([job.id.clone()])).collect();
@@ -281,8 +281,8 @@ fn backups(state: &State, deploy: &Deploy) -> Result<Vec<ReleaseBackup>, Failure
         state.job(&key).is_some() || state.claims_of_job(&key).next().is_some()
     };
     if policies.is_empty() && ids.iter().any(has_data) {
-        let advice = "deploy one first, or run floe volume backup and leave out -backup";
-        return Err(Failure::bad(format!("no volume of app {:?} is covered by a backup block: {advice}", deploy.app)));
+        let advice = "run floe volume backup if it has data elsewhere, and leave out -backup";
+        return Err(Failure::bad(format!("app {:?} has no volume that is backed up: {advice}", deploy.app)));
     }
     let backup =
         |(volume, _)| ReleaseBackup { volume: VolumeRef { namespace: deploy.namespace.clone(), ..volume }, ..ReleaseBackup::default() };

@@ -59,7 +59,7 @@ pub(in crate::http) async fn drill(ctx: &Ctx) -> Result<Reply, Failure> {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
     let known = select::volume(&state, &namespace, &request.volume, false)?;
-    let block = known.policy.filter(|block| block.job.namespace == namespace && block.policy.uses_scratch());
+    let block = known.policy.filter(|block| block.job.namespace == namespace && block.can_drill(known.status.as_deref()));
     let block = block.ok_or_else(|| Failure::bad(format!("a drill of {} needs a backup block with database or check", known.volume)))?;
     let (chosen, backups) = choose(ctx, &state, request).await?;
     submit(ctx, drills::plan(&state, &known.volume, &block, &chosen, &backups).map_err(Failure::bad)?, &backups).await

@@ -19,7 +19,7 @@ pub(in crate::http) async fn dump(ctx: &Ctx) -> Result<Reply, Failure> {
     let known = select::volume(&state, &namespace, &selector, false)?;
     let volume = &known.volume;
     select::check_mount(ctx, volume, false)?;
-    let dumps_it = |VolumePolicy { job, group, alloc_name, policy }: &VolumePolicy| {
+    let dumps_it = |VolumePolicy { job, group, alloc_name, policy, .. }: &VolumePolicy| {
         job.namespace == namespace
             && job.group(group).and_then(|group| policy.dumped(group, alloc_name)).is_some_and(|data| volume.is_named_by(&data))
     };

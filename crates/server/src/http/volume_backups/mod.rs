@@ -8,7 +8,7 @@ pub(super) mod restore;
 pub(super) mod select;
 pub(super) mod start;
 mod task_output;
-mod views;
+pub(super) mod views;
 
 use super::{
     Ctx,
@@ -86,13 +86,16 @@ pub(super) async fn overview(ctx: &Ctx) -> Result<Reply, Failure> {
             row.hold = format!("{} {mismatch}", known.volume);
         }
         let groups = known.users.iter().filter_map(|user| state.job(&user.job).filter(|job| !job.stop)?.group(&user.group));
-        row.is_unsaved_database = known.policy.is_none()
+        row.is_unsaved_database = known.policy.as_ref().is_none_or(|policy| policy.is_default && !has_repository)
             && state.namespace(namespace).is_some_and(|own| !own.meta.contains_key(floe_model::stage::STAGE_KEY))
             && groups.flat_map(floe_admission::database_volumes).any(|data| known.volume.is_named_by(&data));
         let is_replaced = row.moved || (known.users.is_empty() && row.last_backup_time.is_never() && known.volume.is_named());
         row.is_abandoned = is_replaced && known.operation.is_none() && state.is_agent_revoked(known.volume.node_id.as_str());
         if !has_repository {
             row.next_backup_time = floe_model::Timestamp::NEVER;
+            if known.policy.as_ref().is_some_and(|policy| policy.is_default) {
+                row.schedule.clear();
+            }
         }
         Some(row)
     };

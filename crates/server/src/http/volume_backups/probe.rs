@@ -24,7 +24,12 @@ pub(in crate::http) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
     let (namespace, state) = (select::namespace(ctx)?, ctx.current_state().await?);
     let mut blocks = state.backup_blocks();
     blocks.retain(|(volume, block)| {
-        !state.is_secondary_copy(volume) && block.job.namespace == namespace && super::selects(ctx, "job", block.job.id.as_str())
+        let is_wanted = block.policy.uses_scratch() || block.policy.periodic().is_some();
+        is_wanted
+            && !block.is_default
+            && !state.is_secondary_copy(volume)
+            && block.job.namespace == namespace
+            && super::selects(ctx, "job", block.job.id.as_str())
     });
     let mut probe = BackupProbe::default();
     probe.warnings.extend(
@@ -35,7 +40,7 @@ pub(in crate::http) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
 
 /// `None` also if no task of the job's present version runs, or its node cannot probe.
 async fn warning(ctx: &Ctx, state: &State, volume: &VolumeRef, block: &VolumePolicy) -> Option<String> {
-    let VolumePolicy { job, group, alloc_name, policy } = block;
+    let VolumePolicy { job, group, alloc_name, policy, .. } = block;
     let node = state.node(&volume.node_id).filter(|node| node.attributes.contains_key(PROBES_ATTRIBUTE))?;
     let mut users = state.running_users(&volume.key());
     let alloc = users.find(|alloc| alloc.job_key() == job.key() && alloc.name == *alloc_name && alloc.up_since().is_some())?;

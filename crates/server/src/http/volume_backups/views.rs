@@ -12,7 +12,7 @@ use floe_model::{
 use floe_state::known_volumes::KnownVolume;
 use std::collections::BTreeSet;
 
-pub(super) fn location(volume: &VolumeRef) -> VolumeLocation {
+pub(in crate::http) fn location(volume: &VolumeRef) -> VolumeLocation {
     let VolumeRef { namespace: _, kind, name, node_id, node_name, id } = volume.clone();
     VolumeLocation { kind: kind.to_string(), name, volume_id: id, node_id, node_name }
 }
@@ -117,6 +117,7 @@ fn describe(op: &DataOperation) -> &'static str {
         (OperationPhase::Before, _) if has(|policy| !policy.before.is_empty()) => "running the before command",
         (OperationPhase::After, _) if has(|policy| !policy.after.is_empty()) => "running the after command",
         (OperationPhase::Prepare | OperationPhase::Before, _) => "preparing",
+        (OperationPhase::Verify, _) => "looking for databases",
         (OperationPhase::Snapshot, _) => "taking a file system snapshot",
         (OperationPhase::Copy, OperationKind::Backup) => "saving the volume",
         (OperationPhase::Dump, _) => "saving a dump",
