@@ -15,7 +15,7 @@ string_enum! {
     /// | action | work | undo |
     /// |---|---|---|
     /// | `fetch` | brings the new images to the nodes | none needed |
-    /// | `stop-writers` | stops the app, except for its database | starts the earlier versions |
+    /// | `stop-writers` | suspends the crons, waits for the batch jobs, and stops the app except for its database server | starts the earlier versions |
     /// | `dump` | dumps the database with the new image's tools | none needed |
     /// | `backup` | backs up a volume as its `backup` block says | none needed |
     /// | `create` | creates an empty host volume | deletes it |
@@ -58,7 +58,7 @@ wire! {
     pub struct DataStep {
         "Action" action: DataAction,
         "Status" status: DataStatus,
-        /// Why it failed or was skipped, or what its undo has left.
+        /// What it waits for, why it failed or was skipped, or what its undo has left.
         "StatusDescription" description: String,
         /// The volume that it reads, writes or deletes. For `stop-writers`, that of the database.
         "Volume" volume: VolumeRef,
@@ -71,7 +71,7 @@ wire! {
         "SnapshotID" snapshot_id: String,
         /// For `stop-writers`, the job of the database. For `purge`, the jobs; empty for all of the namespace.
         "JobIDs" job_ids: Vec<JobId>,
-        /// For `stop-writers`, the group of the database.
+        /// For `stop-writers`, the group of the database server, which runs on; empty if the database has no server.
         "TaskGroup" group: String,
         /// For `forget`, the paths of the variables.
         "Variables" variables: Vec<String>,

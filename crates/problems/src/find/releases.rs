@@ -78,7 +78,10 @@ fn check_latest(state: &State, release: &Release, now: Timestamp) -> Option<Find
     (!is_rolling && !is_copying && now.since(last_step) > STALL_TIME).then(|| {
         let unfinished = release.jobs.iter().filter(|job| !job.status.is_done());
         let causes = unfinished.map(|job| format!("Job {:?} is {}. {}", job.id, job.status, job.description));
-        let step = release.steps.iter().find(|step| !step.is_done()).map(|step| format!("It has yet to {}.", step.purpose()));
+        let step = release.steps.iter().find(|step| !step.is_done()).map(|step| match step.description.as_str() {
+            "" => format!("It has yet to {}.", step.purpose()),
+            detail => format!("It has yet to {}: {detail}.", step.purpose()),
+        });
         finding(Kind::ReleaseStuck, "makes no progress").causes(step).causes(causes).next("See what it waits for, or cancel it.", command)
     })
 }

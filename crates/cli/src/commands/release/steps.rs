@@ -23,6 +23,8 @@ pub(in crate::commands) struct Report {
     has_title: bool,
     /// The positions of the steps whose results are known.
     ended: BTreeSet<usize>,
+    /// What the release was last said to wait for.
+    awaited: String,
 }
 
 impl Report {
@@ -30,6 +32,11 @@ impl Report {
     pub(super) async fn show(&mut self, client: &ApiClient, progress: &mut Progress, release: &Release) {
         if !std::mem::replace(&mut self.has_title, true) {
             progress.println(&summary::title(release));
+        }
+        let waiting = release.steps.iter().find(|step| step.status == DataStatus::Waiting && !step.description.is_empty());
+        if let Some(step) = waiting.filter(|step| release.is_running() && step.description != self.awaited) {
+            progress.println(&format!("  {}", step.description));
+            self.awaited.clone_from(&step.description);
         }
         for (position, step) in release.steps.iter().enumerate().filter(|(_, step)| step.is_done()) {
             if !self.ended.insert(position) {
@@ -58,6 +65,7 @@ async fn operation_of(client: &ApiClient, step: &DataStep) -> Option<floe_api::t
 fn result(step: &DataStep) -> Option<String> {
     let (volume, backup) = (&step.volume, output::id(&step.snapshot_id, false));
     Some(match step.action {
+        DataAction::StopWriters if step.group.is_empty() => "stopped the app".to_owned(),
         DataAction::StopWriters => "stopped all but the database".to_owned(),
         DataAction::Dump => format!("backup {backup} is a dump by the new image's tools"),
         DataAction::BackUp | DataAction::FirstDump => format!("backup {backup} of {volume}"),

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use floe_model::{
-    Job, Namespace, Node, Timestamp,
+    Job, JobStatus, Namespace, Node, Timestamp,
     backup_policy::Database,
     data_step::{DataAction, DataStep},
     data_volume::DataVolume,
@@ -100,15 +100,18 @@ pub fn original_volume(state: &State, namespace: &Namespace, from: &Namespace, v
         Some(copy) if copy.users.is_empty() => {
             return Err(format!(
                 "no job uses the app's copy of volume {name:?}, which may be out of date: if an earlier attempt left it, run floe volume delete \
-                 -namespace {namespace} {name}"
+                 -force -namespace {namespace} {name}"
             ));
         }
         // The review has judged a copy that the app has run on.
         Some(_) => return Ok(None),
         None => {}
     }
-    match original.users.iter().find(|user| state.allocs_of_job(&user.job).any(|alloc| !alloc.client_status.is_terminal())) {
-        Some(user) => Err(format!("job {:?} still writes volume {name:?}: stop it with floe app remove -namespace {from}", user.job.id)),
+    // A periodic job has no task between its runs, and a service none before it is placed again.
+    let may_start = |job: &&Job| !job.stop && job.status != JobStatus::Dead && written_volumes([*job]).contains(volume);
+    let running = original.users.iter().find(|user| state.allocs_of_job(&user.job).any(|alloc| !alloc.client_status.is_terminal()));
+    match running.map(|user| &user.job.id).or_else(|| state.jobs_in(from).find(may_start).map(|job| &job.id)) {
+        Some(id) => Err(format!("job {id:?} still writes volume {name:?}: stop it with floe app remove -namespace {from}")),
         None => Ok(Some(original)),
     }
 }

@@ -27,6 +27,7 @@ pub(in crate::releases) fn progress(state: &State, release: &Release, now: Times
     let next = |turn: Turn<'_>| match turn.step.status {
         DataStatus::Waiting if turn.is_due() => turn.start(),
         DataStatus::Running => turn.observe(),
+        DataStatus::Complete if turn.step.action == DataAction::StopWriters => writers::guard(&turn),
         _ => Vec::new(),
     };
     release.steps.iter().enumerate().map(turn).flat_map(next).collect()
@@ -48,6 +49,11 @@ impl Turn<'_> {
 
     fn earlier(&self) -> impl Iterator<Item = &DataStep> {
         self.release.steps.iter().take(self.position)
+    }
+
+    /// When the last of the earlier steps ended.
+    pub(super) fn due_time(&self) -> Timestamp {
+        self.earlier().map(|step| step.modify_time).fold(self.release.create_time, Timestamp::max)
     }
 
     /// The first earlier step that has saved a volume.
@@ -89,13 +95,10 @@ impl Turn<'_> {
     }
 
     fn start(&self) -> Vec<ReleaseStep> {
-        let volume = &self.step.volume;
         match self.step.action {
             DataAction::Fetch | DataAction::Create | DataAction::Purge | DataAction::Delete => self.becomes(DataStatus::Running, ""),
             DataAction::Forget => removal::forget(self),
-            // The site would be down while a scheduled backup ends.
-            DataAction::StopWriters if self.state.operation_on(&volume.key()).is_some() => Vec::new(),
-            DataAction::StopWriters => writers::stop(self),
+            DataAction::StopWriters => writers::start(self),
             _ => match self.operations() {
                 Err(reason) => self.fails(reason),
                 Ok(all) if all.iter().flat_map(DataOperation::volumes).all(|own| self.state.operation_on(&own.key()).is_none()) => {

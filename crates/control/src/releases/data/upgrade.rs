@@ -1,6 +1,9 @@
 //! Plans `floe deploy -upgrade`, which takes a database to a new volume through a dump. The old volume stays as the way back.
 
-use super::provide::{Rights, exists, fill, future_backup, with_mark};
+use super::{
+    provide::{Rights, exists, fill, future_backup, with_mark},
+    writers::is_own_writer,
+};
 use crate::{
     releases::Deploy,
     volumes::{
@@ -11,10 +14,11 @@ use crate::{
 };
 use floe_model::{
     Job, Node, NodeId, TaskGroup,
-    backup_policy::{Database, PROBES_ATTRIBUTE},
+    backup_policy::{Consistency, Database, PROBES_ATTRIBUTE},
     data_step::{DataAction, DataStatus, DataStep},
     data_volume::DataVolume,
     ids::alloc_index,
+    service::requirements::group_services,
     volume_operation::{DataOperation, VolumeKind, VolumeRef},
 };
 use floe_state::{State, known_volumes::KnownVolume};
@@ -51,6 +55,23 @@ pub fn has_happened(state: &State, deploy: &Deploy, name: &str) -> bool {
     fills.any(|(stop, fill)| stop.volume.name == name && fill.status == DataStatus::Complete && is_in_use(&fill.volume))
 }
 
+/// A server's group runs on during the dump, so nothing in it may take writes from outside the app, or make its own.
+fn check_only_serves(group: &TaskGroup) -> Result<(), String> {
+    let Some(block) = group.backup.as_ref().filter(|_| !is_own_writer(group)) else { return Ok(()) };
+    let loss = "and the new volume would lack its writes after the dump";
+    if let Some(task) = group.tasks.iter().find(|task| task.name != block.task && task.hook().is_none()) {
+        return Err(format!(
+            "task {:?} cannot be stopped without the database, {loss}: first move it to a group of its own, or make it a sidecar if it \
+             writes nothing",
+            task.name
+        ));
+    }
+    match group_services(group).flat_map(|service| &service.hostnames).next() {
+        Some(host) => Err(format!("the database's group serves {host}, {loss}: first deploy the group without its host names")),
+        None => Ok(()),
+    }
+}
+
 /// Finds the database whose volume is called `name`.
 ///
 /// # Errors
@@ -66,10 +87,11 @@ pub fn find<'a>(state: &'a State, deploy: &'a Deploy, name: &str) -> Result<Upgr
     if group.count() != 1 && !group.is_replicated_database() {
         return Err("the database has several instances".to_owned());
     }
+    check_only_serves(group)?;
     if old.is_csi {
         return Err(format!(
-            "the {old} cannot be upgraded in one step: stop its writers, run floe volume backup, deploy the new version with a new volume, \
-             and run floe volume restore -to NEW {name}"
+            "the {old} cannot be upgraded in one step: stop its writers, run floe volume backup, deploy the new version with a new volume \
+             and -leave {name}, and run floe volume restore -to NEW {name}"
         ));
     }
     let successor = deploy.jobs.iter().find(|new| new.id == job.id);
@@ -114,14 +136,19 @@ impl Upgrade<'_> {
     pub fn plan(&self, state: &State, deploy: &Deploy, rights: Rights) -> Result<Vec<DataStep>, PlanError> {
         let old = &self.source.volume;
         let node = capable_node(state, old, true).map_err(PlanError::Invalid)?;
-        let backup = backup_of(old, self.source.policy.as_ref().filter(|block| block.job.namespace == deploy.namespace));
+        let mut backup = backup_of(old, self.source.policy.as_ref().filter(|block| block.job.namespace == deploy.namespace));
+        // A database that is its own writer is stopped with the app, and its files are copied as they are.
+        let server = Some(&self.group.name).filter(|_| !is_own_writer(self.group));
+        if server.is_none() {
+            backup.consistency = Consistency::Stop;
+        }
         let successor = with_mark(self.successor, &deploy.app);
         let first_node = capable_node(state, &self.first, true).map_err(PlanError::Invalid)?;
         let load = fill(state, &deploy.namespace, &future_backup(state, &backup), &self.target, first_node, Some(&successor), rights)?;
         let mut fetch = DataStep::new(DataAction::Fetch, VolumeRef::default());
         fetch.jobs = self.fetch_jobs(state, deploy, node);
         let mut stop = DataStep::new(DataAction::StopWriters, old.clone());
-        (stop.job_ids, stop.group) = (vec![self.job.id.clone()], self.group.name.clone());
+        (stop.job_ids, stop.group) = (vec![self.job.id.clone()], server.cloned().unwrap_or_default());
         // The way back needs a last backup that the old version can load. The new volume needs one in case its node is lost before its
         // first dump. That dump follows at once, because the files have the passwords of their time.
         let later = [DataAction::SaveFiles, DataAction::FirstDump].map(|action| DataStep::new(action, load.volume.clone()));
@@ -134,7 +161,7 @@ impl Upgrade<'_> {
 
     /// The dump by the new image's tools, which know what its server needs. `None` for a database without a server.
     fn dump(&self, state: &State, successor: &Job, node: &Node, backup: DataOperation) -> Option<DataStep> {
-        let dump = dump_kind(state, &backup).filter(|kind| kind.parse::<Database>().is_ok_and(|preset| preset != Database::Sqlite))?;
+        let dump = dump_kind(state, &backup).filter(|kind| kind.parse::<Database>().is_ok())?;
         let mut step = DataStep::new(DataAction::Dump, backup.volume.clone());
         if !node.attributes.contains_key(PROBES_ATTRIBUTE) {
             return Some(step.with_status(DataStatus::Skipped, format!("node {} runs a version of floe that cannot do that", node.name)));

@@ -16,7 +16,7 @@ use floe_control::{
         self, Deploy,
         data::{
             errand::{self, Errand},
-            provide::Rights,
+            provide::{self, Rights},
             upgrade,
         },
     },
@@ -25,6 +25,7 @@ use floe_model::{
     AllocClientStatus::{Complete, Failed, Running},
     Job, JobType,
     data_step::{DATA_STEPS_SINCE, DataAction, DataStatus},
+    job::PeriodicConfig,
     release::{Release, ReleaseStatus},
     stage::written_volumes,
 };
@@ -111,7 +112,10 @@ fn review(w: &World, leave: &[&str]) -> Result<floe_state::apps::App, String> {
 }
 
 fn begin_upgrade(w: &mut World) {
-    let deploy = shop("db17");
+    begin_upgrade_to(w, shop("db17"));
+}
+
+fn begin_upgrade_to(w: &mut World, deploy: Deploy) {
     let found = upgrade::find(&w.state, &deploy, "db15").unwrap();
     let steps = found.plan(&w.state, &deploy, Rights::default()).unwrap();
     let new = Release { steps, new_volumes: vec![found.place()], ..releases::deploy(&w.state, &deploy).unwrap() };
@@ -222,4 +226,144 @@ fn a_site_that_a_release_leaves_stopped_is_a_problem() {
     fail(&mut w, Halt::At(DataAction::Fill));
     drive(&mut w, Halt::Never);
     assert!(kinds(&w).contains(&"site-stopped".to_owned()), "{:?}", kinds(&w));
+}
+
+fn hourly(job: Job) -> Job {
+    let periodic = Some(PeriodicConfig { spec: "@hourly".to_owned(), ..PeriodicConfig::default() });
+    let mut job = Job { job_type: JobType::Batch, update: None, periodic, ..job };
+    floe_model::canonical::canonicalize(&mut job);
+    job
+}
+
+/// The shop with the cron `import` and the batch job `backfill`.
+fn busy_shop(volume: &str) -> Deploy {
+    let batch = |id| crate::support::job(id, JobType::Batch, 1);
+    request([shop(volume).jobs, vec![hourly(batch("import")), batch("backfill")]].concat())
+}
+
+/// An upgrade that has begun while `backfill` and a run of `import` are running. Returns that run's ID too.
+fn upgrading_beside_batch_jobs() -> (World, String) {
+    let mut w = three_nodes();
+    super::start(&mut w, &busy_shop("db15")).unwrap();
+    drive(&mut w, Halt::Never);
+    w.advance_clock(3_600);
+    for launch in floe_control::periodic::Launcher::new(&w.state).due(w.now, w.now) {
+        w.run(launch);
+    }
+    let run = w.state.jobs().find(|job| job.parent_id == "import").unwrap().id.to_string();
+    begin_upgrade_to(&mut w, busy_shop("db17"));
+    drive(&mut w, Halt::Never);
+    (w, run)
+}
+
+fn is_suspended(w: &World) -> bool {
+    w.state.job(&key("import")).unwrap().stop
+}
+
+#[test]
+fn an_upgrade_waits_for_the_batch_jobs_by_name_while_the_site_serves() {
+    let (mut w, run) = upgrading_beside_batch_jobs();
+    for id in ["backfill", run.as_str()] {
+        let awaited = latest(&w).step(DataAction::StopWriters).unwrap().description.clone();
+        assert!(awaited.contains(&format!("{id:?}")), "{awaited}");
+        assert_eq!((is_suspended(&w), outcome(&w)), (true, ("db15".to_owned(), true, false)));
+        w.report_alloc(&w.live_allocs(id)[0].clone(), Complete, None);
+        drive(&mut w, Halt::Never);
+    }
+    assert_eq!((latest(&w).status, is_suspended(&w), outcome(&w)), (ReleaseStatus::Successful, false, ("db17".to_owned(), true, true)));
+}
+
+#[test]
+fn a_wait_that_ends_early_resumes_the_crons_and_has_stopped_nothing() {
+    for is_cancelled in [true, false] {
+        let (mut w, run) = upgrading_beside_batch_jobs();
+        let running = |w: &World| ["web", "db", "backfill", run.as_str()].map(|id| w.live_allocs(id)[0].id.clone());
+        let before = running(&w);
+        if is_cancelled {
+            w.run(releases::cancel(&w.state, &latest(&w)).into());
+        } else {
+            w.advance_clock(1_800);
+        }
+        drive(&mut w, Halt::Never);
+        assert_eq!((latest(&w).is_running(), is_suspended(&w), running(&w)), (false, false, before));
+        assert!(is_cancelled || latest(&w).description.contains("\"backfill\""), "{}", latest(&w).description);
+    }
+}
+
+#[test]
+fn a_failure_after_the_wait_resumes_the_crons_too() {
+    let (mut w, run) = upgrading_beside_batch_jobs();
+    for id in ["backfill", run.as_str()] {
+        w.report_alloc(&w.live_allocs(id)[0].clone(), Complete, None);
+    }
+    drive(&mut w, Halt::At(DataAction::Fill));
+    fail(&mut w, Halt::At(DataAction::Fill));
+    drive(&mut w, Halt::Never);
+    assert_eq!((is_suspended(&w), outcome(&w)), (false, ("db15".to_owned(), true, false)));
+}
+
+#[test]
+fn a_job_that_starts_after_the_dump_keeps_the_database_on_its_volume() {
+    let mut w = upgrading(Halt::At(DataAction::Fill));
+    let mut again = Job::clone(w.state.job(&key("migrate")).unwrap());
+    again.meta.insert("by".to_owned(), "hand".to_owned());
+    w.register(&again);
+    drive(&mut w, Halt::Never);
+    assert!(latest(&w).description.contains("\"migrate\" was started during the upgrade"), "{}", latest(&w).description);
+    assert_eq!(outcome(&w), ("db15".to_owned(), true, false));
+}
+
+#[test]
+fn a_job_with_sqlite_stops_before_its_last_save() {
+    let diary = |volume: &str| {
+        let mut deploy = shop(volume);
+        let block = json!({ "Backup": { "Schedule": "manual", "Database": "sqlite" } });
+        deploy.jobs.retain(|job| job.id != "db");
+        request([deploy.jobs, vec![with_group_fields(&writer("db", 1, 100, &[volume]), block)]].concat())
+    };
+    for (halt, volume) in [(Halt::Never, "db17"), (Halt::At(DataAction::Fill), "db15")] {
+        let mut w = three_nodes();
+        super::start(&mut w, &diary("db15")).unwrap();
+        drive(&mut w, Halt::Never);
+        // These nodes report no task as started, and a young allocation like that gives up its claim.
+        w.advance_clock(3_600);
+        begin_upgrade_to(&mut w, diary("db17"));
+        drive(&mut w, Halt::At(DataAction::BackUp));
+        assert_eq!(w.state.allocs_of_job(&key("db")).filter(|alloc| !alloc.client_status.is_terminal()).count(), 0);
+        drive(&mut w, halt);
+        fail(&mut w, halt);
+        drive(&mut w, Halt::Never);
+        assert_eq!(outcome(&w), (volume.to_owned(), true, volume == "db17"), "{}", latest(&w).description);
+    }
+}
+
+#[test]
+fn a_writer_in_the_group_of_a_server_refuses_the_upgrade() {
+    let add_task = |db: &mut Job| {
+        let site = floe_model::Task { name: "site".to_owned(), ..writer("site", 1, 100, &[]).task_groups[0].tasks[0].clone() };
+        db.task_groups[0].tasks.push(site);
+    };
+    let add_host = |db: &mut Job| *db = with_group_fields(db, json!({ "Services": [{ "Name": "db", "Hostnames": ["db.example.com"] }] }));
+    let cases: [(fn(&mut Job), &str); 2] = [(add_task, "task \"site\" cannot be stopped"), (add_host, "serves db.example.com")];
+    for (edit, expected) in cases {
+        let (mut w, mut old) = (three_nodes(), shop("db15"));
+        old.jobs.iter_mut().filter(|job| job.id == "db").for_each(edit);
+        super::start(&mut w, &old).unwrap();
+        drive(&mut w, Halt::Never);
+        let refusal = upgrade::find(&w.state, &shop("db17"), "db15").unwrap_err();
+        assert!(refusal.contains(expected), "{refusal}");
+    }
+}
+
+#[test]
+fn an_app_brings_no_volume_along_that_a_cron_still_writes() {
+    let mut w = upgrading(Halt::Never);
+    w.register(&hourly(writer("import", 1, 100, &["db17"])));
+    w.deregister("db", false);
+    drive(&mut w, Halt::Never);
+    let volume = written_volumes(&shop("db17").jobs).remove(0);
+    let original = |w: &World| provide::original_volume(&w.state, &"shop".into(), &"default".into(), &volume);
+    assert!(original(&w).unwrap_err().contains("\"import\" still writes"));
+    w.deregister("import", false);
+    assert!(original(&w).unwrap().is_some());
 }
