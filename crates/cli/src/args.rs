@@ -476,6 +476,9 @@ pub(crate) struct ReplaceNodeArgs {
     /// Delete a stale copy on the new node even if it may have writes that the backup lacks
     #[arg(long)]
     pub(crate) overwrite_copies: bool,
+    /// Go on although the node still responds to visitors, whose writes there are lost
+    #[arg(long)]
+    pub(crate) while_serving: bool,
 }
 
 #[derive(Debug, Subcommand)]

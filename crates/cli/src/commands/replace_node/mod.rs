@@ -64,11 +64,9 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     let mut plan = Plan::of(client, &loss, &target, args.overwrite_copies).await?;
     std::mem::take(&mut plan.table).print();
     if let Some(address) = visitors::served_at(client, &loss.id).await? {
-        output::warning(&format!(
-            "node {} still serves visitors at {address}, and what they write there will be lost: power its machine off first",
-            loss.name
-        ));
-        ensure!(is_confirmed || confirm("Go on while it serves visitors?")?, "cancelled");
+        let risk = format!("node {} still serves visitors at {address}, and what they write there will be lost", loss.name);
+        ensure!(args.while_serving, "nothing was changed, because {risk}: power its machine off first, or add -while-serving");
+        output::warning(&risk);
     }
     let question =
         format!("Revoke node {} for good, and go on from these backups on node {}? Later writes are lost.", loss.name, target.name);

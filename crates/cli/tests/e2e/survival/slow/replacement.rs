@@ -76,11 +76,13 @@ fn a_node_that_still_serves_is_replaced_forgotten_and_closed() {
         }
 
         let replace = changes.iter().find(|command| command.contains("node replace -with")).unwrap_or_else(|| panic!("{problems}"));
-        let first = sh(&format!("{replace} -yes"));
+        sh(&format!("{replace} -yes -start-empty"))
+            .fails(1, &["nothing was changed", "node n3 still serves visitors at", "-while-serving"]);
+        let first = sh(&format!("{replace} -yes -while-serving"));
         assert_contains(&first.stderr, &["node n3 still serves visitors at", "shop/cache: it has no backup"]);
         assert_contains(&first.stdout, &["Restored backup"]);
         assert_eq!((first.code, first.stdout.contains("volume delete")), (Some(1), false));
-        assert_contains(&sh(&format!("{replace} -yes -start-empty")).ok(), &["Node n1 has replaced node n3"]);
+        assert_contains(&sh(&format!("{replace} -yes -while-serving -start-empty")).ok(), &["Node n1 has replaced node n3"]);
         eventually("the site has its data", || (visit(0).stdout == page).then_some(()));
         let volumes = sh("floe volume status -namespace shop").ok();
         assert!(volumes.contains("pages") && !volumes.contains("n3"), "{volumes}");
