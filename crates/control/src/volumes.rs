@@ -4,6 +4,7 @@ pub mod backup;
 pub mod facts;
 pub mod fetch;
 pub mod inspection;
+pub mod last_copy;
 pub mod operation;
 #[cfg(test)]
 mod operation_tests;

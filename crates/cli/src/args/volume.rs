@@ -36,7 +36,7 @@ pub(crate) enum VolumeCommand {
         /// The volume's node, if several have a volume of that name
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
-        /// Remove a host volume from the cluster state even if its node is gone or fails to delete it
+        /// Delete even the only copy of a named volume, and remove the record of a volume whose node is gone or fails to delete it
         #[arg(long)]
         force: bool,
     },

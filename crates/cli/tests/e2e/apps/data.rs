@@ -198,8 +198,27 @@ fn a_new_volume_gets_the_migration_and_a_renamed_job_needs_prune() {
         cluster.sh(&shop, &format!("{deploy} -leave data; floe deploy")).ok();
         assert_eq!(runs(), 2);
         cluster
-            .sh(&shop, &format!("floe app remove -yes; floe job stop -purge -yes db; floe volume delete new; {deploy}; floe deploy"))
+            .sh(&shop, &format!("floe app remove -yes; floe job stop -purge -yes db; floe volume delete -force new; {deploy}; floe deploy"))
             .ok();
         assert_eq!(runs(), 3);
+    });
+}
+
+#[test]
+fn the_only_copy_of_a_volume_is_deleted_only_by_force() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let shop = Project::new("shop", true, false);
+        cluster.sh(&shop, "floe deploy; floe volume backup data; floe volume restore -to saved data; floe volume backup saved").ok();
+        cluster.sh(&shop, "floe volume restore -to unsaved data; floe volume delete saved").ok();
+        cluster.sh(&shop, "floe volume delete unsaved").fails(1, &["is the only copy of its files", "it has no backup", "-force"]);
+        cluster.sh(&shop, "floe volume delete -force unsaved").ok();
+
+        // The jobs start empty on another node, so the backup lacks the first node's last writes.
+        world.agent("n2").client_of(&cluster.agent).start();
+        let purge = "floe app remove -yes; floe job stop -purge -yes db; floe job stop -purge -yes migrate";
+        cluster.sh(&shop, &format!("{purge}; floe node eligibility -disable -self; floe deploy")).ok();
+        cluster.sh(&shop, "floe volume delete -node n1 data").fails(1, &["not moved to the volume of that name on node n2", "-force"]);
+        assert!(cluster.agent.data().join("named_volumes/shop/data/schema").exists());
     });
 }

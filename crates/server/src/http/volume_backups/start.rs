@@ -243,11 +243,24 @@ pub(in crate::http) fn check_live_copy(state: &State, volume: &VolumeRef, force:
     )))
 }
 
+/// Refuses to delete files that exist nowhere else. A node that is down deletes nothing.
+async fn check_last_copy(ctx: &Ctx, state: &State, known: &floe_state::known_volumes::KnownVolume) -> Result<(), Failure> {
+    let volume = &known.volume;
+    let is_reachable = state.node(&volume.node_id).is_some_and(|node| !node.status.is_unreachable());
+    match floe_control::volumes::last_copy::reason(state, known) {
+        Some(reason) if is_reachable && !select::is_empty(ctx, state, volume).await? => Err(Failure::bad(format!(
+            "{volume} is the only copy of its files, because {reason}: save them, and then delete it with -force"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
     let (request, namespace, state) = begin::<VolumePurgeRequest>(ctx).await?;
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
+    let is_unlisted = ctx.query.flag("unlisted").map_err(Failure::bad)?;
     let known = match select::volume(&state, &namespace, &request.volume, true) {
-        Err(_) if ctx.query.flag("unlisted").map_err(Failure::bad)? => unlisted(&state, &namespace, &select::selector(&request.volume))?,
+        Err(_) if is_unlisted => unlisted(&state, &namespace, &select::selector(&request.volume))?,
         found => found?,
     };
     let volume = known.volume.clone();
@@ -273,6 +286,10 @@ pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
         )));
     }
     check_live_copy(&state, &volume, force)?;
+    // The removal of an app has had its confirmation.
+    if !force && !is_unlisted {
+        check_last_copy(ctx, &state, &known).await?;
+    }
     // A revoked node does not return.
     let is_lost = volume.is_named() && state.is_agent_revoked(volume.node_id.as_str());
     let force = force || is_lost;
