@@ -6,8 +6,8 @@ use super::{
     is_strict,
 };
 use floe_model::{
-    AllocClientStatus, Job, JobId, JobKey, Namespace,
-    app::{Mount, mounts},
+    AllocClientStatus, Allocation, Job, JobId, JobKey, Namespace,
+    app::{Mount, csi_mounts, mounts},
 };
 use floe_state::{State, apps::App};
 
@@ -159,32 +159,25 @@ fn is_replaced_unnoticed(old: &Mount, fate: &Fate<'_>, intent: &Intent<'_>) -> b
     matches!(fate, Fate::Replaced(new) if new.job != old.job) && !intent.dropped.contains(&old.job)
 }
 
-/// The app's own data that the release leaves. Marks it in `app`, so that the user is asked once.
-pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> Vec<Loss> {
-    let members = state.members(app).into_iter().filter(|job| !job.stop);
-    let live: Vec<_> = members.flat_map(mounts).collect();
-    let is_untouched =
-        |id: &JobId| !intent.stopped.contains(id) && !intent.dropped.contains(id) && intent.jobs.iter().all(|job| job.id != *id);
-    let untouched = live.iter().filter(|mount| is_untouched(&mount.job)).cloned();
-    let comparison = Comparison {
-        intent,
-        is_strict: is_strict(state, app),
-        before: app.data.iter().filter(|used| !used.is_left).map(|used| used.mount.clone()).collect(),
-        after: untouched.chain(intent.jobs.iter().flat_map(|job| mounts(job))).collect(),
-        live,
-    };
-    let written: Vec<_> = app.data.iter().map(|used| used.mount.clone()).filter(|mount| is_written(state, &app.namespace, mount)).collect();
-    let has_data = |mount: &Mount| written.iter().any(|own| own.has_volume_of(mount));
-    let (mut losses, unchanged) = (Vec::new(), app.clone());
-    for used in app.data.iter_mut().filter(|used| !used.is_left) {
-        let old = &used.mount;
-        let fate = comparison.fate(old);
-        used.is_left = !matches!(fate, Fate::Unchanged);
-        let (change, successor) = match fate {
-            Fate::Unchanged | Fate::Continued => continue,
-            _ if !has_data(old) => continue,
+impl<'a> Comparison<'a> {
+    /// Compares the mounts that `of` finds in jobs. `before` are those that the app has not left.
+    fn new(state: &State, app: &App, intent: &'a Intent<'a>, of: fn(&Job) -> Vec<Mount>, before: Vec<Mount>) -> Self {
+        let live: Vec<_> = state.members(app).into_iter().filter(|job| !job.stop).flat_map(of).collect();
+        let is_untouched =
+            |id: &JobId| !intent.stopped.contains(id) && !intent.dropped.contains(id) && intent.jobs.iter().all(|job| job.id != *id);
+        let untouched = live.iter().filter(|mount| is_untouched(&mount.job)).cloned();
+        let after = untouched.chain(intent.jobs.iter().flat_map(|job| of(job))).collect();
+        Self { intent, is_strict: is_strict(state, app), live, before, after }
+    }
+
+    /// What the release loses with `old`, if `written` has its volume. `can_upgrade` says whether `-upgrade` could take the data along.
+    fn loss(&self, old: &Mount, fate: &Fate<'_>, written: &[Mount], can_upgrade: bool) -> Option<Loss> {
+        let has_data = |mount: &Mount| written.iter().any(|own| own.has_volume_of(mount));
+        let (change, successor) = match *fate {
+            Fate::Unchanged | Fate::Continued => return None,
+            _ if !has_data(old) => return None,
             Fate::Replaced(new) if has_data(new) => (format!("the older volume {:?} would take its place", new.volume), Some(new)),
-            Fate::Replaced(new) if intent.jobs.iter().any(|job| job.id == old.job && makes_dumps(job)) => {
+            Fate::Replaced(new) if can_upgrade => {
                 (format!("volume {:?} would take its place, empty unless you deploy with -upgrade {}", new.volume, old.volume), Some(new))
             }
             Fate::Replaced(new) => (format!("volume {:?} would take its place, and nothing is copied to it", new.volume), Some(new)),
@@ -195,17 +188,63 @@ pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> 
         let objection = Objection {
             text: format!("volume {:?} has the data of job {:?}, but {change}", old.volume, old.job),
             permit: Permit::Leave(old.volume.clone()),
-            gravity: Gravity::known(is_replaced_unnoticed(old, &fate, intent)),
+            gravity: Gravity::known(is_replaced_unnoticed(old, fate, self.intent)),
         };
         let departure = match fate {
             Fate::Moved(_) => Departure::Moved,
             Fate::Unmounted => Departure::Unmounted,
             _ => Departure::Replaced,
         };
-        let is_undoing_failure = is_undoing_failure(state, &unchanged, old, departure, &comparison.after);
-        losses.push(Loss { mount: old.clone(), successor: successor.map(|new| new.job.clone()), objection, departure, is_undoing_failure });
+        Some(Loss { mount: old.clone(), successor: successor.map(|new| new.job.clone()), objection, departure, is_undoing_failure: false })
+    }
+}
+
+/// The app's own data that the release leaves. Marks it in `app`, so that the user is asked once.
+pub(super) fn left_behind(state: &State, app: &mut App, intent: &Intent<'_>) -> Vec<Loss> {
+    let before = app.data.iter().filter(|used| !used.is_left).map(|used| used.mount.clone()).collect();
+    let comparison = Comparison::new(state, app, intent, mounts, before);
+    let written: Vec<_> = app.data.iter().map(|used| used.mount.clone()).filter(|mount| is_written(state, &app.namespace, mount)).collect();
+    let (mut losses, unchanged) = (csi_left_behind(state, app, intent), app.clone());
+    for used in app.data.iter_mut().filter(|used| !used.is_left) {
+        let old = &used.mount;
+        let fate = comparison.fate(old);
+        used.is_left = !matches!(fate, Fate::Unchanged);
+        let can_upgrade = intent.jobs.iter().any(|job| job.id == old.job && makes_dumps(job));
+        let Some(loss) = comparison.loss(old, &fate, &written, can_upgrade) else { continue };
+        losses.push(Loss { is_undoing_failure: is_undoing_failure(state, &unchanged, old, loss.departure, &comparison.after), ..loss });
     }
     losses
+}
+
+/// The same for CSI volumes, which only the registered jobs tell of. A stopped job counts if the release starts it again.
+fn csi_left_behind(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Loss> {
+    let mut members = state.members(app);
+    members.retain(|job| !job.stop || intent.jobs.iter().any(|new| new.id == job.id));
+    let written: Vec<_> = members.iter().flat_map(|job| written_csi_mounts(state, job)).collect();
+    let comparison = Comparison::new(state, app, intent, csi_mounts, members.into_iter().flat_map(csi_mounts).collect());
+    let losses = comparison.before.iter().filter_map(|old| comparison.loss(old, &comparison.fate(old), &written, false));
+    // No earlier version of floe has warned of these.
+    losses.map(|loss| Loss { objection: Objection { gravity: Gravity::Fault, ..loss.objection }, ..loss }).collect()
+}
+
+/// The mounts of existing CSI volumes on which a version of the job has worked, newest first. A version that never came up leaves its
+/// volume without a flag, so that a rollback is not refused.
+pub fn written_csi_mounts(state: &State, job: &Job) -> Vec<Mount> {
+    let key = job.key();
+    let has_worked = |alloc: &Allocation| alloc.is_healthy() || alloc.is_healthy_now() || alloc.batch_outcome().is_some();
+    let served = state.allocs_of_job(&key).filter(|alloc| has_worked(alloc)).filter_map(|alloc| alloc.job.as_deref());
+    let kept = state.job_versions(&key);
+    let stable = kept.iter().map(|version| &**version).filter(|version| version.stable);
+    let mut versions: Vec<&Job> = served.chain(stable).collect();
+    versions.sort_by_key(|version| std::cmp::Reverse(version.version));
+    versions.dedup_by_key(|version| version.version);
+    let mut found = Vec::<Mount>::new();
+    for mount in versions.into_iter().flat_map(csi_mounts) {
+        if state.csi_volume(&(job.namespace.clone(), mount.volume.clone())).is_some() && !found.iter().any(|own| own.is_same(&mount)) {
+            found.push(mount);
+        }
+    }
+    found
 }
 
 fn makes_dumps(job: &Job) -> bool {

@@ -10,7 +10,7 @@ mod ownership;
 mod predecessors;
 mod source;
 
-pub use data::is_written;
+pub use data::{is_written, written_csi_mounts};
 pub use ownership::{check_new_app, check_stage_ports};
 pub use source::{Relation, relation};
 

@@ -3,7 +3,7 @@
 pub mod membership;
 mod mounts;
 
-pub use mounts::{Mount, MountTarget, mount_targets, mounts};
+pub use mounts::{Mount, MountTarget, csi_mounts, mount_targets, mounts};
 
 use crate::{Job, behaviour::Behaviour, group::Constraint, ids::DEFAULT_NAMESPACE};
 

@@ -51,9 +51,18 @@ impl Mount {
 
 /// The mounts of the volumes that a canonical job writes.
 pub fn mounts(job: &Job) -> Vec<Mount> {
+    mounts_of(job, |group, name| DataVolume::written(group, name).into_iter().map(|(volume, _)| volume).collect())
+}
+
+/// The mounts of the CSI volumes that a canonical job writes. No app records these, and a host volume may have the same name.
+pub fn csi_mounts(job: &Job) -> Vec<Mount> {
+    mounts_of(job, |group, name| DataVolume::with_csi(group, name).into_iter().filter(|volume| volume.is_csi).collect())
+}
+
+fn mounts_of(job: &Job, written: fn(&TaskGroup, &str) -> Vec<DataVolume>) -> Vec<Mount> {
     let mut found = Vec::<Mount>::new();
     for group in &job.task_groups {
-        for (volume, _) in DataVolume::written(group, &alloc_name(&job.id, &group.name, 0)) {
+        for volume in written(group, &alloc_name(&job.id, &group.name, 0)) {
             for target in targets(group, &volume) {
                 let mount = Mount {
                     job: job.id.clone(),

@@ -214,3 +214,31 @@ fn a_backup_gives_way_to_a_job_that_moves() {
         cluster.finish(&job);
     });
 }
+
+#[test]
+fn an_app_lists_its_volume_and_leaves_it_only_on_request() {
+    world(|world| {
+        let (cluster, job) = (Cluster::start(world), database(json!({ "Schedule": "manual" })));
+        let deploy = |source: &str, flags: &str| {
+            let version = job.clone().group(|g| g["Volumes"]["v"]["Source"] = json!(source));
+            let file = world.file("db.json", json!({ "Job": version.json() }).to_string());
+            cluster.floe(&format!("deploy {flags}{}", file.display()))
+        };
+        deploy("data", "").ok();
+        cluster.write("saved");
+        cluster.floe("volume backup data").ok();
+        let status = cluster.n1.api().get("/v1/app/db");
+        let volume = &status["Volumes"][0];
+        assert_eq!([&volume["Name"], &volume["Path"], &volume["InUse"]], [&json!("data"), &json!("/data"), &json!(true)], "{status}");
+        assert!(text(&volume["LastBackupTime"]).starts_with("20") && status["LastBackupTime"] == volume["LastBackupTime"], "{status}");
+
+        cluster.provider.volume("create", &SPECIFICATION.replace("\"data\"", "\"copy\"")).ok();
+        deploy("copy", "").fails(1, &["volume \"data\" has the data of job \"db\"", "-leave data"]);
+        deploy("copy", "-leave data ").ok();
+        cluster.floe("rollback -yes db").fails(1, &["the older volume \"data\" would take its place", "-leave copy"]);
+        cluster.n1.api().stop(&job);
+        wait_released(&cluster.n1);
+        cluster.floe("volume delete copy").ok();
+        cluster.finish(&job);
+    });
+}

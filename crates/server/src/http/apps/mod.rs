@@ -1,5 +1,6 @@
 //! App endpoints.
 
+mod csi;
 pub(super) mod deletion;
 mod nodes;
 mod source;

@@ -33,7 +33,7 @@ pub(super) fn of(state: &State, app: &App, now: Timestamp) -> AppStatus {
     let is_idle = members.iter().all(|job| job.stop || (job.runs_once() && job.status == JobStatus::Dead));
     status.is_removed = is_idle && latest.is_some_and(Release::is_removal);
     let written = app.data.iter().filter(|used| apps::is_written(state, &app.namespace, &used.mount));
-    status.volumes = written.map(|used| volume(state, app, used)).collect();
+    status.volumes = written.map(|used| volume(state, app, used)).chain(super::csi::volumes(state, app, &members)).collect();
     let in_use = status.volumes.iter().filter(|volume| volume.is_in_use || is_idle);
     status.last_backup_time = oldest(in_use.map(|volume| volume.last_backup_time));
     let lacks_migration = members.iter().any(|job| job.is_migration() && migrations::is_due_again(state, job));
