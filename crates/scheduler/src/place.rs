@@ -14,6 +14,7 @@ use crate::{
     resources,
     rng::{Permutation, Rng},
     rules::{Feasibility, GroupRules, TallyChange},
+    volumes::DataNodes,
 };
 use floe_model::{
     AllocId, Allocation, DeploymentId, Evaluation, Job, Node, NodeId,
@@ -58,6 +59,8 @@ pub(crate) struct Placer<'a> {
     /// The last failed preemption attempt, so that it is not repeated: the group index, and the length and last entry of the freed-node
     /// list at that time.
     failed_preemption: Option<(usize, usize, Option<NodeId>)>,
+    /// Where the allocation that is being placed finds the data that it has no claim on.
+    data_nodes: Vec<DataNodes>,
 }
 
 /// A request to place one allocation.
@@ -142,6 +145,7 @@ impl<'a> Placer<'a> {
             unscored: BTreeSet::new(),
             reserved: view.reserved_for_held(&job.key()),
             failed_preemption: None,
+            data_nodes: Vec::new(),
         };
         if placer.rules.iter().any(GroupRules::has_tallies) {
             for alloc in view.allocs_of_job(&job.key()).filter(|a| !a.is_terminal()) {
@@ -227,6 +231,7 @@ impl<'a> Placer<'a> {
 
     fn place_on_best(&mut self, request: &PlacementRequest) -> Result<(), Box<AllocationMetric>> {
         self.wait_for_reports(request)?;
+        self.data_nodes = self.unclaimed_data(request);
         let location = self.data_locations(request);
         let binding_locations: Vec<_> = location.iter().filter(|location| location.is_required).collect();
         if let Some(first) = binding_locations.first() {
@@ -358,6 +363,7 @@ impl<'a> Placer<'a> {
             volumes::per_alloc_filter_reason(rules.spec, &request.name, node)
                 .or_else(|| self.view.blocking_hold(requester, &node.id).map(|hold| volumes::hold_reason(hold)))
                 .or_else(|| self.view.host_volume_filter_reason(requester, node, others))
+                .or_else(|| self.data_nodes.iter().find(|data| !data.nodes.contains(&node.id)).map(|data| data.reason.clone()))
                 .map(Cow::Owned)
         };
         let csi = || self.proposed.csi_filter_reason(requester, node).map(Cow::Owned);

@@ -1,6 +1,7 @@
 //! Chooses the node for a new host volume.
 
 mod changes;
+mod readers;
 mod renames;
 mod restart;
 mod room;
@@ -8,6 +9,8 @@ mod target;
 mod writers;
 
 pub use changes::{data_left_behind, data_left_by_upgrade};
+pub(crate) use readers::{DataNodes, of_reader};
+pub use readers::{misplaced_reader, read_volumes};
 pub(crate) use renames::expected_data;
 pub use restart::check_restart;
 pub use room::try_to_place;

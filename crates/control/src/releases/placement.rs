@@ -16,7 +16,10 @@ use floe_model::{
     stage::written_volumes,
     volume_operation::{VolumeKind, VolumeRef},
 };
-use floe_scheduler::{feasibility_filter, volumes::try_to_place};
+use floe_scheduler::{
+    feasibility_filter,
+    volumes::{read_volumes, try_to_place},
+};
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +59,15 @@ fn uses(job: &Job, group: &TaskGroup, volume: &DataVolume) -> bool {
         || group.volumes.values().any(|request| volume.is_requested_by(request, &name))
 }
 
+/// Whether the group only reads the volume, and can do so on a node that suits its `writers`.
+fn reads_beside(state: &State, (job, group): (&Job, &TaskGroup), volume: &DataVolume, writers: &[(&Job, &TaskGroup)]) -> bool {
+    if job.job_type.is_system() || !read_volumes(group, &alloc_name(&job.id, &group.name, 0)).contains(volume) {
+        return false;
+    }
+    let mut filters: Vec<_> = writers.iter().copied().chain([(job, group)]).map(|(job, group)| feasibility_filter(job, group)).collect();
+    state.nodes().any(|node| filters.iter_mut().all(|is_feasible| is_feasible(node)))
+}
+
 /// Whether the group asks for a copy of a named volume on each of its nodes, as the members of a replicated database do.
 fn wants_own_copies(job: &Job, group: &TaskGroup, volume: &DataVolume) -> bool {
     let is_replicated = group.count() > 1 && !shared_volumes(group).contains(volume.name.as_str());
@@ -75,7 +87,8 @@ fn units<'d>(state: &State, deploy: &'d Deploy, made: &[(DataVolume, Content)]) 
             continue;
         }
         users.retain(|(job, group)| !volume.is_named || !wants_own_copies(job, group, &volume));
-        let mut unit = Unit { volumes: vec![volume], groups: users };
+        let readers: Vec<_> = groups.iter().copied().filter(|reader| reads_beside(state, *reader, &volume, &users)).collect();
+        let mut unit = Unit { volumes: vec![volume], groups: [users, readers].concat() };
         let is_same = |a: &(&Job, &TaskGroup), b: &(&Job, &TaskGroup)| (&a.0.id, &a.1.name) == (&b.0.id, &b.1.name);
         let linked: Vec<_> = units.extract_if(.., |other| other.groups.iter().any(|a| unit.groups.iter().any(|b| is_same(a, b)))).collect();
         for other in linked {

@@ -1,6 +1,7 @@
 //! Placement of an allocation whose predecessor left data on a node.
 
 use super::{PlacementRequest, Placer, SearchStats, score_meta};
+use crate::volumes::{DataNodes, of_reader};
 use floe_model::{
     Node, NodeId,
     alloc::AllocationMetric,
@@ -17,6 +18,14 @@ impl<'a> Placer<'a> {
         let job = request.version.as_deref().unwrap_or(self.job);
         let requester = self.rules.get(request.group).map(|rules| PendingAlloc { job, group: rules.spec, name: &request.name });
         requester.map(|requester| crate::volumes::expected_data(self.view, requester)).unwrap_or_default()
+    }
+
+    /// Where the allocation must go for data that it has no claim on.
+    pub(super) fn unclaimed_data(&self, request: &PlacementRequest) -> Vec<DataNodes> {
+        let job = request.version.as_deref().unwrap_or(self.job);
+        let Some(rules) = self.rules.get(request.group) else { return Vec::new() };
+        let requester = PendingAlloc { job, group: rules.spec, name: &request.name };
+        of_reader(self.view, requester, self.proposed.placements())
     }
 
     /// Fails for an allocation that writes volumes while a restored snapshot may be wrong about where their data is.

@@ -1,7 +1,7 @@
 //! Tries whether groups fit on a node, before their volumes are put there.
 
 use crate::{Request, schedule};
-use floe_model::{Job, Node, NodeId, Timestamp, console::equals};
+use floe_model::{Allocation, Job, Node, NodeId, Timestamp, console::equals};
 use floe_state::{Command, Entry, Outcome, Stamp, State, command::RegisterJob};
 
 /// Schedules all instances of a canonical job at once, on `node` or wherever the scheduler likes. Returns the state after that, and the
@@ -26,6 +26,16 @@ pub fn try_to_place(view: &State, job: &Job, node: Option<&Node>, now: Timestamp
     let first = plan.placements.first().map(|alloc| alloc.node_id.clone());
     apply(&mut after, Command::Plan(Box::new(plan)), now);
     Some((after, first))
+}
+
+/// Whether the scheduler would replace the allocation on another node, without evicting any.
+pub(super) fn can_move(view: &State, alloc: &Allocation, now: Timestamp) -> bool {
+    let mut after = view.clone();
+    let stop = Command::StopAlloc { id: alloc.id.clone(), no_shutdown_delay: false };
+    let Outcome::Job { eval_id, .. } = apply(&mut after, stop, now) else { return false };
+    let Some(eval) = after.eval(&eval_id) else { return false };
+    let plan = schedule(Request { view: &after, eval, now, seed: (after.log_index(), 2) }).plan;
+    plan.placements.iter().any(|new| new.name == alloc.name && new.node_id != alloc.node_id && new.preempted_allocations.is_empty())
 }
 
 fn apply(state: &mut State, command: Command, now: Timestamp) -> Outcome {

@@ -33,6 +33,7 @@ mod upload_gc;
 mod uploads;
 mod volume_marks;
 mod volume_operations;
+mod volume_readers;
 mod volume_release;
 mod volume_sizes;
 
@@ -82,6 +83,7 @@ impl Server {
         each(term, release_errands::Errands::apps, release_errands::Errands::new);
         one(term, |_| consoles::Consoles);
         one(term, |_| spread::Spreader::default());
+        one(term, |_| volume_readers::Readers);
         one(term, |_| problems::Checker::default());
         one(term, |_| problems::probe::Probe);
         one(term, |_| traffic::Watcher::default());

@@ -223,3 +223,68 @@ fn a_volume_for_the_tasks_user_needs_cluster_version_17() {
     assert!(since(plain) < 17);
     assert_eq!((since(chowned), since(of_package)), (17, 17));
 }
+
+/// A service that mounts the named volume read-only.
+fn reader(id: &str, count: i64, memory_mb: i64, volume: &str) -> Job {
+    let mut job = writer(id, count, memory_mb, &[volume]);
+    job.task_groups[0].tasks[0].config.get_mut("mount").unwrap()[0]["readonly"] = true.into();
+    job
+}
+
+fn run_all(w: &mut World, jobs: &[Job]) {
+    for job in jobs {
+        w.register(job);
+        w.process_due_evals();
+    }
+}
+
+#[test]
+fn a_release_puts_a_volume_where_its_readers_fit_too() {
+    let mut w = three_nodes();
+    run_all(&mut w, &[on(writer("tenant", 1, 3_000, &[]), "n1")]);
+    let elsewhere = request("photos", vec![on(writer("web", 1, 100, &["uploads"]), "n1"), on(reader("other", 1, 100, "uploads"), "n3")]);
+    assert_eq!(places(&w, &elsewhere), "uploads@n1");
+    begin(&mut w, &request("photos", vec![reader("static", 2, 2_500, "uploads"), writer("web", 1, 100, &["uploads"])]));
+    race(&mut w);
+    assert_eq!(nodes(&w, &["web", "static"]), "n2 n2 n2");
+}
+
+#[test]
+fn a_reader_goes_to_the_written_copy_or_waits() {
+    let mut w = three_nodes();
+    let report = Job { job_type: JobType::Batch, update: None, ..reader("report", 2, 100, "uploads") };
+    run_all(&mut w, &[on(writer("web", 1, 100, &["uploads"]), "n4"), reader("static", 3, 100, "uploads")]);
+    assert_eq!(nodes(&w, &["static"]), "", "the writer has no node yet");
+    w.add_node(capable(4));
+    w.process_blocked_evals();
+    w.process_blocked_evals();
+    run_all(&mut w, &[report, on(reader("own-copy", 1, 100, "uploads"), "n1"), reader("unwritten", 1, 100, "other")]);
+    assert_eq!(nodes(&w, &["web", "static", "report", "own-copy"]), "n4 n4 n4 n4 n4 n4 n1");
+    assert_eq!(w.live_allocs("unwritten").len(), 1);
+
+    w.deregister("web", false);
+    w.set_node_status("n4", floe_model::NodeStatus::Down);
+    w.process_due_evals();
+    run_all(&mut w, &[reader("late", 1, 100, "uploads")]);
+    assert!(["static", "late"].iter().flat_map(|id| w.live_allocs(id)).all(|alloc| alloc.node_id == "n4"), "{}", w.log);
+    assert!(w.log.contains("it is written on node"), "{}", w.log);
+}
+
+#[test]
+fn a_reader_that_runs_on_an_empty_copy_moves_once_there_is_room() {
+    let mut w = three_nodes();
+    run_all(&mut w, &[reader("static", 1, 3_000, "uploads")]);
+    w.report_running("static", Some(true));
+    w.add_node(capable(4));
+    run_all(&mut w, &[on(writer("tenant", 1, 6_000, &[]), "n4"), on(writer("web", 1, 100, &["uploads"]), "n4")]);
+    let misplaced = |w: &World| floe_scheduler::volumes::misplaced_reader(&w.state, w.now).map(|alloc| alloc.id.clone());
+    assert_eq!(misplaced(&w), None);
+    let tenant = w.live_allocs("tenant")[0].clone();
+    w.deregister("tenant", false);
+    w.process_due_evals();
+    w.report_alloc(&tenant, floe_model::AllocClientStatus::Complete, None);
+    w.run(Command::StopAlloc { id: misplaced(&w).unwrap(), no_shutdown_delay: false });
+    w.process_due_evals();
+    w.report_running("static", Some(true));
+    assert_eq!((nodes(&w, &["static"]), misplaced(&w)), ("n4".to_owned(), None));
+}
