@@ -25,7 +25,7 @@ pub use volumes::MadeHostVolume;
 
 use crate::types::PartHealth;
 use bytes::Bytes;
-use floe_model::{AllocId, HostVolume, NodeId, phrase::Phrase};
+use floe_model::{AllocId, HostVolume, NodeId, image_files::ImageFiles, phrase::Phrase};
 use futures::{future::BoxFuture, stream::BoxStream};
 use std::collections::BTreeMap;
 
@@ -315,6 +315,16 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Starts a step of a backup, restore or move, or reports on it if it was started before.
     fn run_volume_step(&self, _request: crate::rpc::StepRequest) -> BoxFuture<'static, crate::rpc::StepStatus> {
         Box::pin(std::future::ready(crate::rpc::StepStatus::Failed("this node runs no volume operations".to_owned())))
+    }
+
+    /// Lists the files that the allocations' tasks have written into their images' own volumes.
+    fn find_image_files(&self, _allocs: Vec<AllocId>) -> BoxFuture<'static, Result<Vec<ImageFiles>, NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::Invalid("this node runs no images".to_owned()))))
+    }
+
+    /// Restarts a task with such files in a new named volume.
+    fn keep_image_files(&self, _files: ImageFiles) -> BoxFuture<'static, Result<(), NodeError>> {
+        Box::pin(std::future::ready(Err(NodeError::Invalid("this node runs no images".to_owned()))))
     }
 
     /// Serves one session of a move from this node's volume, and returns its output stream.

@@ -61,7 +61,7 @@ pub use connect::{CONNECT, MAY_CONNECT, MayConnect, PROXY};
 pub use csi::{AskCsi, CSI, ClaimRequest, CsiAnswer, CsiCall, CsiClaim, CsiError, CsiOperation, CsiReply};
 pub use databases::{DATABASE, DatabaseCall, DatabaseReply, DatabaseRequest, MAX_DATABASE_WAIT_MS};
 pub use enroll::{ENROLL, Enroll};
-use floe_model::{AllocId, Allocation, HostVolume, Job, Node, NodeId, alloc::AllocUpdate};
+use floe_model::{AllocId, Allocation, HostVolume, Job, Node, NodeId, alloc::AllocUpdate, image_files::ImageFiles};
 pub use identity::{AUTHENTICATE, SIGN_IDENTITY, SignIdentity, SignedIdentity};
 pub use ingress::{INGRESS, IngressCertificate, IngressState, SyncIngress};
 pub use records::{HistoryQuery, RECORDS, ReadRecords, Records, RequestLogQuery};
@@ -157,6 +157,11 @@ pub enum AskVolume {
     Csi(Box<CsiCall>),
     /// Run a step of a backup, restore or move. Only nodes with [`STEPS_ATTRIBUTE`] know this request.
     Step(Box<StepRequest>),
+    /// List the files that these allocations have in their images' own volumes. Only nodes with
+    /// [`IMAGE_FILES_ATTRIBUTE`](floe_model::image_files::IMAGE_FILES_ATTRIBUTE) know this request and the next.
+    FindImageFiles(Vec<AllocId>),
+    /// Restart the task with the new named volume `kept_in` at the files' path, and with the files in it. The response does not wait.
+    KeepImageFiles(Box<ImageFiles>),
 }
 
 /// A volume response; see [`VOLUME`].
@@ -170,6 +175,8 @@ pub enum VolumeAnswer {
     Refused(String),
     /// The state of a step.
     Step(StepStatus),
+    /// The files that were found.
+    ImageFiles(Vec<ImageFiles>),
 }
 
 /// Interval between a server's keepalives on a stream, in milliseconds.

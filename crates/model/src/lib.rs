@@ -75,6 +75,7 @@ pub mod host_network;
 pub mod host_volume;
 pub mod identity;
 pub mod ids;
+pub mod image_files;
 pub mod job;
 pub mod keyring;
 pub mod msgpack;

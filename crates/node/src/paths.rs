@@ -10,6 +10,7 @@
 //! <data>/client/closures                    the store paths of uploaded closures
 //! <data>/client/collected/<allocation>      why the allocation's directory was garbage-collected
 //! <data>/client/images                      container images
+//! <data>/client/kept/<allocation>.<task>    a link for each named volume that has taken the place of a VOLUME of the task's image
 //! <data>/client/logs/<forwarder>.json       the forwarder's position in the logs
 //! <data>/client/nix/<allocation>.<task>     the Nix GC roots of the task's packages
 //! <data>/client/requests                    the request log, copied from Caddy's spool
@@ -141,6 +142,10 @@ impl NodePaths {
     /// The directories of one allocation.
     pub fn alloc(&self, id: &AllocId) -> AllocPaths {
         AllocPaths { root: self.allocs.join(id.as_str()) }
+    }
+    /// The record of the named volumes that a task has at the paths of its image's own. A job can write to its allocation's directory.
+    pub fn kept_volumes(&self, id: &AllocId, task: &str) -> PathBuf {
+        self.shims.with_file_name("kept").join(shim_id(id, task))
     }
     /// The record directory of a task's shim.
     pub fn shim(&self, id: &AllocId, task: &str) -> PathBuf {

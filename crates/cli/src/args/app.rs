@@ -58,7 +58,7 @@ pub(crate) struct RemoveArgs {
 
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ConsentArgs {
-    /// Go on without the data of this volume, which stays on its node; may be repeated
+    /// Go on without the data of this volume, which stays on its node, or give up the files in an image's VOLUME at this path; may be repeated
     #[arg(long, value_name = "VOLUME")]
     pub(crate) leave: Vec<String>,
     /// Take or share what this app owns, or deploy it from a new source; may be repeated

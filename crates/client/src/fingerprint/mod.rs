@@ -66,6 +66,7 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set(floe_model::secret::CHECK_ATTRIBUTE, "true".to_owned());
     set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
     set(floe_model::console::CONSOLE_ATTRIBUTE, "true".to_owned());
+    set(floe_model::image_files::IMAGE_FILES_ATTRIBUTE, "true".to_owned());
     set(floe_model::failover::FAILOVER_ATTRIBUTE, "true".to_owned());
     if config.archive.is_some() {
         set(floe_model::failover::ARCHIVE_ATTRIBUTE, "true".to_owned());

@@ -4,6 +4,7 @@ use super::{Client, Inner};
 use crate::{
     exec, forward, fs, logs, metadata, metrics,
     registry::{Entry, RunnerHandle},
+    steps::image_files,
     task::credentials::{Sources, check_restart},
     usage,
 };
@@ -12,12 +13,12 @@ use floe_api::{
     node::{
         ActError, ActRequest, AllocFileInfo, AllocResourceUsage, ByteStream, DiskError, ExecInput, ExecOutput, ExecRequest, FilePath,
         FilePiece, FileRead, HostStats, LogError, LogEvent, LogPiece, LogRequest, LogStart, MadeHostVolume, NodeError, NodeMetadata,
-        PackageFile, Sample,
+        PackageFile, Sample, TaskAction,
     },
     rpc::{ReadRecords, ReadVolume, Records, StepRequest, StepStatus},
     types::PartHealth,
 };
-use floe_model::{AllocId, HostVolume, NodeId, service::proxy::ProxyTarget};
+use floe_model::{AllocId, HostVolume, NodeId, image_files::ImageFiles, service::proxy::ProxyTarget};
 use floe_node::clock;
 use floe_storage::{disk, transfer, volumes};
 use futures::{
@@ -205,6 +206,33 @@ impl NodeApi for Client {
 
     fn run_volume_step(&self, request: StepRequest) -> BoxFuture<'static, StepStatus> {
         Box::pin(self.inner.volume_operations.clone().step(request))
+    }
+
+    fn find_image_files(&self, allocs: Vec<AllocId>) -> BoxFuture<'static, Result<Vec<ImageFiles>, NodeError>> {
+        let paths = self.inner.components.host.paths.clone();
+        let entries: Vec<_> = allocs.iter().filter_map(|id| self.inner.registry.get(id)).collect();
+        let find = move || entries.iter().map(|entry| image_files::find(&paths, &entry.alloc)).collect::<Result<Vec<_>, _>>();
+        Box::pin(async move {
+            let found = floe_node::spawn_blocking(find).await.map_err(|error| NodeError::Invalid(error.to_string()))?;
+            Ok(found.map_err(NodeError::Invalid)?.concat())
+        })
+    }
+
+    fn keep_image_files(&self, files: ImageFiles) -> BoxFuture<'static, Result<(), NodeError>> {
+        let (paths, entry) = (self.inner.components.host.paths.clone(), self.inner.registry.get(&files.alloc));
+        let restart = self.act(ActRequest { alloc: files.alloc.clone(), task: Some(files.task.clone()), action: TaskAction::Restart });
+        Box::pin(async move {
+            let entry = entry.ok_or_else(|| NodeError::UnknownAlloc(files.alloc.clone()))?;
+            let recorded = floe_node::spawn_blocking(move || image_files::record(&paths, &entry.alloc, &files)).await;
+            if !recorded.map_err(|error| NodeError::Invalid(error.to_string()))?.map_err(NodeError::Invalid)? {
+                return Ok(());
+            }
+            match restart.await {
+                // A task between two runs makes the copy when it starts.
+                Ok(()) | Err(ActError::NotRunning(_)) => Ok(()),
+                Err(error) => Err(NodeError::Invalid(format!("restart the task: {error}"))),
+            }
+        })
     }
 
     fn read_volume(&self, request: ReadVolume, input: ByteStream) -> BoxFuture<'static, Result<ByteStream, NodeError>> {

@@ -3,6 +3,7 @@
 mod archive;
 mod config;
 pub(super) mod engine_mounts;
+pub(crate) mod kept;
 mod mounts;
 pub(super) mod pushed;
 
@@ -110,6 +111,7 @@ impl ContainerImages {
                 .await;
         }
         config.build_spec(draft, &image, &self.host, alloc)?;
+        kept::mount(&self.host.paths, alloc, &draft.task.name, &mut draft.spec)?;
         let unmounted = engine_mounts::unmounted_volumes(&draft.spec, &draft.task, &draft.env);
         let has_volumes = !draft.task.volume_mounts.is_empty() || !mounted_named_volumes(&draft.task, &alloc.name).is_empty();
         let is_bypassed = has_volumes && draft.spec.image.as_ref().is_some_and(|image| image.volumes.len() == unmounted.len());
@@ -240,9 +242,10 @@ pub(crate) async fn inspect_image(images: &Result<Images, String>, name: &str) -
 /// Removes the tasks' scratch directories, which hold their writable layers.
 pub(crate) fn remove_scratch(paths: &NodePaths, alloc: &AllocId, tasks: &[String]) {
     for task in tasks {
-        let path = scratch_dir(paths, alloc, task);
-        if let Err(error) = floe_os::remove_dir_all(&path) {
-            tracing::warn!(path = %path.display(), %error, "failed to remove a task's writable layer");
+        for path in [scratch_dir(paths, alloc, task), paths.kept_volumes(alloc, task)] {
+            if let Err(error) = floe_os::remove_dir_all(&path) {
+                tracing::warn!(path = %path.display(), %error, "failed to remove a task's writable layer");
+            }
         }
     }
 }

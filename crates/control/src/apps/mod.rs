@@ -5,6 +5,7 @@
 mod data;
 mod failed_use;
 pub mod health;
+pub mod image_files;
 pub mod migrations;
 mod ownership;
 mod predecessors;

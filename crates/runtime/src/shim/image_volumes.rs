@@ -1,5 +1,5 @@
 //! The directories that an image declares as volumes. They keep their data when the task restarts, while all other changes are discarded.
-//! The data is never copied or moved, so an interrupted start cannot lose it.
+//! The data is never moved, so an interrupted start cannot lose it.
 //!
 //! | in the scratch directory | holds |
 //! |---|---|
@@ -126,6 +126,19 @@ pub(super) fn mount(root: &Root, image: &ImageRoot) -> Result<(), SystemError> {
         tree.attach(target.as_fd())?;
     }
     Ok(())
+}
+
+/// Whether the task has run with a volume of its image. It tells only before [`mount`].
+pub(super) fn has_earlier_run() -> bool {
+    Path::new(SCRATCH).join(format!("{DIR_PREFIX}0.path")).is_symlink()
+}
+
+/// The directory in which an earlier run has kept the volume at `path`, unless the overlay has it. Of two for one path, the later one was
+/// mounted on top.
+pub(super) fn earlier_dir(path: &Path) -> Option<PathBuf> {
+    let dirs = (0..).map(|number| Path::new(SCRATCH).join(format!("{DIR_PREFIX}{number}")));
+    let recorded = dirs.map_while(|dir| Some((fs::read_link(dir.with_extension("path")).ok()?, dir)));
+    recorded.filter(|(declared, dir)| declared == path && dir.is_dir()).last().map(|(_, dir)| dir)
 }
 
 /// The directory of each volume. The numbers are recorded, because a restart can pull an image with other volumes. Without a record they

@@ -1,4 +1,6 @@
 //! Creates a named volume on first use, with the content, owners and modes of the image's directory.
+//!
+//! A task that restarts with a new volume at a `VOLUME` of its image also brings along what it has written there.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,16 +17,17 @@ use crate::spec::TaskSpec;
 pub(super) fn create_missing(spec: &TaskSpec, image: &Root, user: (u32, u32)) -> Result<(), SystemError> {
     for (path, from) in spec.options.named_volumes.iter().filter(|(path, _)| spec.options.fills_empty_volumes || !path.exists()) {
         let source = from.as_ref().and_then(|dir| image.find(dir).ok());
-        let content = source.as_ref().map(|fd| fd_path(fd).join(".")).filter(|dir| dir.is_dir());
+        let written = from.as_deref().and_then(super::image_volumes::earlier_dir);
+        let content = written.or_else(|| source.as_ref().map(|fd| fd_path(fd).join(".")).filter(|dir| dir.is_dir()));
         let owner = spec.options.owned_volumes.contains(path).then_some(user);
-        create(path, content, owner, IdMap(spec.host_root_id()), spec.options.fills_empty_volumes)
-            .context(|| format!("create the named volume {}", path.display()))?;
+        create(path, content, owner, spec).context(|| format!("create the named volume {}", path.display()))?;
     }
     Ok(())
 }
 
 /// Creates the volume atomically, even if two tasks start at once.
-fn create(path: &Path, content: Option<PathBuf>, owner: Option<(u32, u32)>, ids: IdMap, fills_empty: bool) -> io::Result<()> {
+fn create(path: &Path, content: Option<PathBuf>, owner: Option<(u32, u32)>, spec: &TaskSpec) -> io::Result<()> {
+    let (ids, fills_empty) = (IdMap(spec.host_root_id()), spec.options.fills_empty_volumes);
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     floe_os::create_private_dir(parent)?;
     let lock = File::open(parent)?;
@@ -38,7 +41,12 @@ fn create(path: &Path, content: Option<PathBuf>, owner: Option<(u32, u32)>, ids:
         fs::remove_dir_all(&staging)?;
     }
     match content {
-        Some(from) => copy_tree(from, staging.clone(), ids)?,
+        Some(from) => {
+            // The volume may become the only copy of files that the task has written, so they reach the disk before its name does.
+            if copy_tree(from, staging.clone(), ids)? && spec.image.is_some() && super::image_volumes::has_earlier_run() {
+                nix::unistd::syncfs(&lock)?;
+            }
+        }
         None => fs::create_dir(&staging).and_then(|()| fs::set_permissions(&staging, fs::Permissions::from_mode(0o755)))?,
     }
     owner.map_or(Ok(()), |owner| give_away(staging.clone(), owner))?;
@@ -85,8 +93,9 @@ fn move_content(from: &Path, volume: &Path) -> io::Result<()> {
     fs::remove_dir_all(from)
 }
 
-fn copy_tree(from: PathBuf, to: PathBuf, ids: IdMap) -> io::Result<()> {
-    let mut pending = vec![(from, to)];
+/// Returns whether it has copied a file.
+fn copy_tree(from: PathBuf, to: PathBuf, ids: IdMap) -> io::Result<bool> {
+    let (mut pending, mut has_files) = (vec![(from, to)], false);
     while let Some((from, to)) = pending.pop() {
         let metadata = from.symlink_metadata()?;
         if metadata.is_dir() {
@@ -99,6 +108,8 @@ fn copy_tree(from: PathBuf, to: PathBuf, ids: IdMap) -> io::Result<()> {
             symlink(fs::read_link(&from)?, &to)?;
         } else if metadata.is_file() {
             fs::copy(&from, &to)?;
+            File::open(&to)?.set_modified(metadata.modified()?)?;
+            has_files = true;
         } else {
             continue;
         }
@@ -107,5 +118,5 @@ fn copy_tree(from: PathBuf, to: PathBuf, ids: IdMap) -> io::Result<()> {
             fs::set_permissions(&to, metadata.permissions())?;
         }
     }
-    Ok(())
+    Ok(has_files)
 }

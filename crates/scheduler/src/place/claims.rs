@@ -8,6 +8,7 @@ use floe_model::{
     data_volume::{DataVolume, shared_volumes},
     ids::{DEFAULT_NAMESPACE, short},
     phrase::Phrase,
+    stage::written_volumes,
     volume_operation::{DataOperation, HoldReason, OperationKind},
 };
 use floe_state::{host_volumes::PendingAlloc, volume_claims::DataLocation};
@@ -25,7 +26,21 @@ impl<'a> Placer<'a> {
         let job = request.version.as_deref().unwrap_or(self.job);
         let Some(rules) = self.rules.get(request.group) else { return Vec::new() };
         let requester = PendingAlloc { job, group: rules.spec, name: &request.name };
-        of_reader(self.view, requester, self.proposed.placements())
+        let added = DataVolume::all(job, rules.spec, &request.name).into_iter().filter_map(|volume| self.added_volume(&volume));
+        of_reader(self.view, requester, self.proposed.placements()).into_iter().chain(added).collect()
+    }
+
+    /// The node on which a release adds a named volume to a job that has run there. The volume may already have the files that the job
+    /// kept in its image's `VOLUME`, although nothing claims it yet.
+    fn added_volume(&self, volume: &DataVolume) -> Option<DataNodes> {
+        let (view, namespace) = (self.view, &self.job.namespace);
+        let planned = view.planned_volume(namespace, volume).filter(|_| volume.is_named)?;
+        let release = view.releases().find(|release| release.is_running() && release.new_volumes.contains(planned))?;
+        let mut writers = release.specs().filter(|job| !job.job_type.is_batch() && written_volumes([*job]).contains(volume));
+        let has_run_there = writers.any(|job| view.allocs_of_job(&job.key()).any(|alloc| alloc.node_id == planned.node_id));
+        let is_claimed = || view.volume_claims().any(|claim| claim.namespace == *namespace && volume.matches(claim));
+        let reason = format!("missing {volume} (the release makes it on node {})", planned.node_name);
+        (has_run_there && !is_claimed()).then(|| DataNodes { nodes: [planned.node_id.clone()].into(), reason })
     }
 
     /// Fails for an allocation that writes volumes while a restored snapshot may be wrong about where their data is.

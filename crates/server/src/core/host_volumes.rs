@@ -39,7 +39,7 @@ pub(crate) async fn make(server: &Server, env: &dyn Environment, spec: HostVolum
             }
             return Err(Failure::internal(format!("node {} failed to create the volume: {reason}", node.name)));
         }
-        Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => {
+        Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_) | VolumeAnswer::ImageFiles(_)) => {
             return Err(Failure::internal(format!("node {} returned an invalid response", node.name)));
         }
         Err(failure) => {
@@ -86,7 +86,7 @@ pub(crate) async fn remove(server: &Server, env: &dyn Environment, id: &VolumeId
     if let Some(node) = node {
         let reason = match env.call_node(node, AskVolume::Remove((**volume).clone())).await {
             Ok(VolumeAnswer::Done(_)) => None,
-            Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_)) => Some("invalid response".to_owned()),
+            Ok(VolumeAnswer::Csi(_) | VolumeAnswer::Step(_) | VolumeAnswer::ImageFiles(_)) => Some("invalid response".to_owned()),
             Ok(VolumeAnswer::Refused(reason)) => Some(reason),
             Err(failure) => Some(failure),
         };

@@ -88,6 +88,13 @@ pub(crate) async fn execute(node: &dyn NodeApi, request: AskVolume) -> VolumeAns
     let result = match request {
         AskVolume::Csi(call) => return VolumeAnswer::Csi(node.call_csi(*call).await),
         AskVolume::Step(request) => return VolumeAnswer::Step(node.run_volume_step(*request).await),
+        AskVolume::FindImageFiles(allocs) => {
+            return node
+                .find_image_files(allocs)
+                .await
+                .map_or_else(|error| VolumeAnswer::Refused(error.to_string()), VolumeAnswer::ImageFiles);
+        }
+        AskVolume::KeepImageFiles(files) => node.keep_image_files(*files).await.map(|()| MadeHostVolume::default()),
         AskVolume::Make(volume) => node.make_volume(volume).await,
         AskVolume::Remove(volume) => node.remove_volume(volume).await.map(|()| MadeHostVolume::default()),
     };

@@ -94,6 +94,7 @@ impl World {
             AskVolume::Csi(call) => if matches!(call.operation, CsiOperation::Detach(_)) { "Detach" } else { "Attach" }.to_owned(),
             AskVolume::Make(_) => "Make".to_owned(),
             AskVolume::Remove(_) => "Remove".to_owned(),
+            AskVolume::FindImageFiles(_) | AskVolume::KeepImageFiles(_) => "ImageFiles".to_owned(),
         };
         self.call(format!("{name} on {id}"), async |fails| Ok(self.respond(&*self.reach(id)?, request, fails).await)).await
     }
@@ -105,6 +106,9 @@ impl World {
             AskVolume::Csi(call) => {
                 self.run_csi(&call.operation);
                 return VolumeAnswer::Csi(Ok(CsiReply::default()));
+            }
+            AskVolume::FindImageFiles(_) | AskVolume::KeepImageFiles(_) => {
+                return VolumeAnswer::Refused("this node runs no images".to_owned());
             }
             _ if fails => return VolumeAnswer::Refused(FAILURE.to_owned()),
             AskVolume::Make(volume) => {

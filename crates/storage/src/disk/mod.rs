@@ -9,6 +9,7 @@
 //! | [`migrate`] | an archive of those directories from another node | the same |
 //! | [`watch`] | usage, free space and time | when to measure again, and which allocations to stop |
 
+pub mod image_volumes;
 mod inherit;
 pub(crate) mod measure;
 mod migrate;

@@ -25,6 +25,11 @@ impl Capacity {
         u128::from(self.total.saturating_sub(self.free)) * 100 > u128::from(self.total) * u128::from(percent)
     }
 
+    /// Whether the disk is not full after `bytes` more.
+    pub(super) fn has_room_for(self, bytes: u64) -> bool {
+        self.total == 0 || self.available.saturating_sub(bytes) > self.resolve_threshold(FULL_BYTES)
+    }
+
     fn resolve_threshold(self, (percent, max): (u64, u64)) -> u64 {
         (self.total / 100 * percent).min(max)
     }

@@ -8,6 +8,7 @@ mod secrets;
 mod short_form;
 mod stages;
 mod teams;
+mod unclaimed_data;
 
 use crate::{
     agent::{Agent, AgentBuilder},

@@ -75,7 +75,7 @@ fn replace_missing_engine_paths(spec: &mut TaskSpec) {
     }
 }
 
-fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: bool) -> Result<(), String> {
+pub(super) fn add_volume(spec: &mut TaskSpec, mount: BindMount, volumes_dir: &Path, copy: bool) -> Result<(), String> {
     let source = match &spec.image {
         // An anonymous volume lives as long as the allocation.
         Some(image) if mount.source.is_empty() => image.scratch.join(format!("anonymous{}", spec.binds.len())),

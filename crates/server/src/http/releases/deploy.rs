@@ -1,7 +1,8 @@
 //! Admits the jobs of a deploy, all before any is registered.
 
 use super::{
-    begin, check_backups, commit, data, in_job, label, last_deploy, namespace, preview, refuse_unknown, registration, rehearse, shown,
+    begin, check_backups, commit, data, image_files, in_job, label, last_deploy, namespace, preview, refuse_unknown, registration,
+    rehearse, shown,
 };
 use crate::http::{
     Ctx,
@@ -14,7 +15,7 @@ use axum::http::StatusCode;
 use floe_admission::{Operation, migration};
 use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse};
 use floe_control::{
-    apps::{Intent, Review, identify},
+    apps::{Intent, Review, identify, image_files::placed},
     releases::{self, Deploy, placement},
 };
 use floe_model::{
@@ -40,13 +41,15 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let admitted = admit(ctx, &state, Operation::Register, read(ctx, &state, decode(ctx)?)?)?;
     let yields = ctx.query.flag("yield").map_err(Failure::bad)?;
     let mut prepared = data::prepare(ctx, &state, &admitted.deploy).await?;
+    let transfers = image_files::check(ctx, &state, &prepared.add_to(admitted.release(&state)?)).await?;
+    image_files::copy(ctx, &state, &transfers).await?;
     let mut _turn = None;
     if prepared.only_places() {
         _turn = Some(PLACEMENT.lock().await);
         prepared = data::prepare(ctx, &linearizable(ctx.server()?).await?, &admitted.deploy).await?;
     }
-    commit(ctx, [admitted.warnings.clone(), prepared.warnings.clone()].concat(), |state| {
-        let new = prepared.add_to(admitted.release(state)?);
+    commit(ctx, [admitted.warnings.clone(), prepared.warnings.clone(), image_files::warnings(&transfers)].concat(), |state| {
+        let new = placed(prepared.add_to(admitted.release(state)?), &transfers);
         check_backups(ctx, state, &new)?;
         if let Some(busy) = data::busy(state, &admitted.deploy) {
             if busy.is_running() && busy.restores == 0 && busy.has_same_jobs(&new) {
@@ -95,9 +98,11 @@ pub(in crate::http) async fn plan(ctx: &Ctx) -> Result<Reply, Failure> {
     let admitted = admitted.map_err(|failure| obstacle.filter(|_| failure.status() == StatusCode::BAD_REQUEST).unwrap_or(failure))?;
     let prepared = data::preview(ctx, &state, &admitted.deploy)?;
     let release = prepared.add_to(admitted.release(&state)?);
+    let transfers = image_files::check(ctx, &state, &release).await?;
+    let release = placed(release, &transfers);
     let is_existing = admitted.not_retried(&state, &release).is_some_and(|last| !last.is_running());
     let jobs: Vec<_> = release.specs().collect();
-    let mut warnings = [admitted.warnings, prepared.warnings].concat();
+    let mut warnings = [admitted.warnings, prepared.warnings, image_files::warnings(&transfers)].concat();
     warnings.extend(placement::splits(&state, &jobs).iter().map(|split| format!("{split}, so neither sees the other's files")));
     let (volumes, runs_steps) = (placement::present(&state, &jobs), state.cluster_version() >= DATA_STEPS_SINCE);
     let state = data::with_planned_volumes(ctx, state, &release)?;

@@ -2,6 +2,7 @@
 
 mod data;
 pub(super) mod deploy;
+mod image_files;
 
 use super::{
     Ctx,
@@ -22,7 +23,7 @@ use floe_api::{
     releases::{ReleaseResponse, RepeatRequest},
 };
 use floe_control::{
-    apps::{self, Consent, Intent, Review},
+    apps::{self, Consent, Intent, Review, image_files::placed},
     releases,
 };
 use floe_model::{
@@ -190,6 +191,8 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
         Ok::<_, Failure>((new, reviewed))
     };
     let (new, Review { mut warnings, .. }) = decide(&state)?;
+    let transfers = image_files::check(ctx, &state, &new).await?;
+    warnings.extend(image_files::warnings(&transfers));
     let mut ahead = state.clone();
     for job in new.jobs.iter().filter(|job| !job.status.is_done()) {
         match (&job.spec, new.job_key(&job.id)) {
@@ -203,7 +206,11 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
     if request.dry_run {
         return Reply::plain(&preview(ctx, state, &new, warnings).await?);
     }
-    commit(ctx, warnings, |state| decide(state).and_then(|(new, reviewed)| begin(ctx, state, new, reviewed.app, &request.person))).await
+    image_files::copy(ctx, &state, &transfers).await?;
+    commit(ctx, warnings, |state| {
+        decide(state).and_then(|(new, reviewed)| begin(ctx, state, placed(new, &transfers), reviewed.app, &request.person))
+    })
+    .await
 }
 
 fn last_deploy<'s>(state: &'s State, of: &Release) -> Option<&'s Release> {

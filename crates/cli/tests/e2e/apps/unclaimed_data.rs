@@ -1,0 +1,195 @@
+//! Data that no claim protects: the files in an image's `VOLUME`, a volume that a job only reads, and the writes during an upgrade.
+
+use crate::{
+    app_sequences::project::{Cluster, Project},
+    command::Running,
+    images::{image, layer},
+    volume_backups::fixtures::assert_contains,
+    world::{World, eventually, world},
+};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt, PermissionsExt},
+};
+
+/// An image that runs as the user `web`, and has the file `seed` in its `VOLUME` /pages.
+fn wiki_image(world: &World) -> String {
+    let (mut wiki, root, layout) = (image(world, "wiki"), world.dir().join("wiki"), world.dir().join("layout"));
+    world.file("wiki/pages/seed", "seed");
+    fs::set_permissions(root.join("pages"), fs::Permissions::from_mode(0o777)).unwrap();
+    wiki.layers.push(layer(&root));
+    (wiki.run["Volumes"], wiki.run["User"]) = (serde_json::json!({ "/pages": {} }), "web".into());
+    wiki.write_layout(&layout, "v1");
+    format!("oci:{}:v1", layout.display())
+}
+
+/// Makes the project's database write into its image's `VOLUME`, and gives it these mounts.
+fn with_mounts(mounts: &str) -> String {
+    format!(r#"sed -i '/job.db.group.db.task/s,"data:/data",{mounts},' jobs.nix"#)
+}
+
+#[test]
+fn the_files_in_an_images_volume_refuse_a_release_until_a_volume_takes_them() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let version = |version| Project { version, extra: format!("job.db.meta.v = \"{version}\";"), ..Project::new("shop", true, false) };
+        let deploy = |mounts: &str| format!(r#"sed -i '/job.migrate/s,"data:/data",,' jobs.nix; {}; floe deploy"#, with_mounts(mounts));
+        // Neither the database's empty files nor the site's unused VOLUME refuse a release.
+        cluster.sh(&version(1), &deploy("")).ok();
+        cluster.sh(&version(2), &deploy("")).ok();
+        let (shop, before) = (version(3), cluster.database(&version(2)));
+        let rows = before.insert("in the image's volume");
+        let owner = fs::metadata(before.directory.join("rows")).unwrap().uid();
+        let advice = ["its image's VOLUME /data", "volumes.data = \"/data\";", "-leave /data"];
+        for line in [deploy(""), format!("{} -dry-run", deploy("")), deploy(r#""other:/srv""#)] {
+            cluster.sh(&shop, &line).fails(1, &advice);
+        }
+        cluster.sh(&shop, "floe rollback -yes").fails(1, &advice);
+        let sparse = fs::File::create(before.directory.join("large")).unwrap();
+        sparse.set_len(1 << 30).unwrap();
+        cluster.sh(&shop, "floe deploy").fails(1, &["cannot be copied", "more than 1024 MiB"]);
+        sparse.set_len(0).unwrap();
+        drop(sparse);
+        assert_eq!(cluster.database(&shop).directory, before.directory);
+
+        // The migration is the first job with the volume, and another node has more room.
+        world.agent("n2").client_of(&cluster.agent).start();
+        assert_contains(&cluster.sh(&shop, "floe deploy 2>&1").ok(), &["are copied into named volume \"data\""]);
+        let after = cluster.database(&shop);
+        assert_eq!((&after.rows, &after.schema), (&rows, &vec![3]));
+        assert_eq!(fs::metadata(after.directory.join("rows")).unwrap().uid(), owner);
+        assert_eq!(fs::read_to_string(cluster.agent.data().join("named_volumes/shop/data/rows")).unwrap(), rows);
+    });
+}
+
+#[test]
+fn the_files_in_an_images_volume_can_be_given_up() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        let version = |version| Project { version, extra: format!("job.db.meta.v = \"{version}\";"), ..Project::new("shop", true, false) };
+        cluster.sh(&version(1), &format!("{}; floe deploy", with_mounts(""))).ok();
+        cluster.database(&version(1)).insert("disposable");
+        // The migration has written this volume.
+        cluster.sh(&version(2), "floe deploy").fails(1, &["cannot be copied into volume \"data\"", "tar -cC '/data'"]);
+        for (number, mounts, flags) in [(2, "", "-leave /data"), (3, r#""local/:/data""#, "")] {
+            cluster.sh(&version(number), &format!("{}; floe deploy {flags}", with_mounts(mounts))).ok();
+            assert_eq!(cluster.database(&version(number)).insert("new"), "new;");
+        }
+    });
+}
+
+#[test]
+fn the_advised_line_keeps_what_a_short_form_app_writes_meanwhile() {
+    world(|world| {
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world));
+        let deploy = |version: u32, line: &str| {
+            let script = "while sleep 0.1; do r=$(cat /proc/sys/kernel/random/uuid); echo $r >>/pages/rows && echo ok $r; done";
+            let app = format!(r#"name = "wiki"; image = "{image}"; env.V = "{version}"; workers.edit = "{script}"; {line}"#);
+            let file = world.file("wiki.nix", format!(r#"{{ app = {{ {app} }}; job.edit.update.min_healthy_time = "200ms"; }}"#));
+            cluster.sh(&wiki, &format!("floe deploy {}", file.display()))
+        };
+        deploy(1, "").ok();
+        let log = || cluster.sh(&wiki, "floe logs -all edit").stdout;
+        eventually("the task writes", || log().contains("ok ").then_some(()));
+        let line = "volumes.pages = \"/pages\";";
+        deploy(2, "").fails(1, &[line]);
+        deploy(2, line).ok();
+        let volume = cluster.agent.data().join("named_volumes/wiki/pages");
+        assert_has_acknowledged(&log(), &fs::read_to_string(volume.join("rows")).unwrap());
+        assert_eq!((volume.join("seed").exists(), fs::metadata(volume.join("rows")).unwrap().uid()), (true, 101));
+    });
+}
+
+/// Each row that the log has as `ok ROW` must be a line of `rows`.
+fn assert_has_acknowledged(log: &str, rows: &str) {
+    let acknowledged: Vec<_> = log.lines().filter_map(|line| line.split_once("ok ")).map(|(_, row)| row).collect();
+    assert!(!acknowledged.is_empty() && acknowledged.iter().all(|row| rows.lines().any(|own| own == *row)), "{log}\n{rows}");
+}
+
+const PHOTOS: &str = r#"let
+  task = readonly: script: { driver = "docker"; user = "root"; resources = { cpu = 10; memory = 32; };
+    config = { image = "IMAGE"; init = true; args = [ script ]; mount = { type = "volume"; source = "uploads"; target = "/srv"; inherit readonly; }; }; };
+  update.min_healthy_time = "200ms";
+in {
+  app = "photos";
+  job.web = { inherit update; group.web.task.t = task false "touch /srv/a.jpg; exec sleep 10000"; };
+  job.static = { inherit update; group.static = { count = 3; task.t = task true "exec sleep 10000"; }; };
+  job.report = { type = "batch"; periodic.crons = [ "@daily" ]; group.report.task.t = task true "cd /srv; echo counted *"; };
+}"#;
+
+#[test]
+fn the_readers_of_a_volume_see_what_its_writer_wrote() {
+    world(|world| {
+        let cluster = Cluster::start(world, false);
+        world.agent("n2").client_of(&cluster.agent).start();
+        let file = world.file("photos.nix", PHOTOS.replace("IMAGE", &wiki_image(world)));
+        let photos = Project::new("photos", true, false);
+        cluster.sh(&photos, &format!("floe deploy {}; floe job periodic force report", file.display())).ok();
+        let all = cluster.agent.api().get("/v1/allocations?namespace=photos");
+        let nodes: Vec<_> = all.as_array().unwrap().iter().map(|alloc| &alloc["NodeName"]).collect();
+        assert_eq!(nodes, [nodes[0]; 5]);
+        eventually("the run counts the file", || cluster.sh(&photos, "floe logs report").stdout.contains("counted a.jpg").then_some(()));
+    });
+}
+
+/// `backfill` prints each row that `db` has acknowledged, until the volume has the file `end`.
+const BACKFILL: &str = r#"let
+  task = script: config: { driver = "docker"; user = "root"; kill_timeout = "1s"; resources = { cpu = 10; memory = 32; };
+    config = config // { image = "IMAGE"; network_mode = "host"; init = true; args = [ script ]; }; };
+in {
+  app = "shop";
+  job.db.update.min_healthy_time = "100ms";
+  job.db.group.g.backup = { schedule = "manual"; dump = [ "cat" "/srv/rows" ]; load = [ "sh" "-c" "cat >/srv/rows" ]; };
+  job.db.group.g.task.t = task "touch /srv/rows; exec busybox nc -ll -p 7000 -e sh -c 'read r; [ -e /srv/end ] && echo end && exit; echo $r >>/srv/rows; echo ok $r'"
+    { mount = { type = "volume"; source = "VOLUME"; target = "/srv"; }; };
+  job.web = { update.min_healthy_time = "100ms"; group.g.task.t = task "exec sleep 10000" { }; };
+  job.import = { type = "batch"; periodic.crons = [ "@daily" ]; group.g.task.t = task "true" { }; };
+  job.backfill.type = "batch";
+  job.backfill.group.g.task.t = task "i=0; while sleep 0.1; do i=$((i+1)); a=$(echo $i | busybox nc -w 2 127.0.0.1 7000); echo $a; [ \"$a\" != end ] || exit 0; done" { };
+}"#;
+
+#[test]
+fn an_upgrade_keeps_the_rows_of_a_running_batch_job() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let (shop, image, api) = (Project::new("shop", true, false), wiki_image(world), cluster.agent.api());
+        let file = |volume| world.file(&format!("{volume}.nix"), BACKFILL.replace("IMAGE", &image).replace("VOLUME", volume));
+        let volume = |name| cluster.agent.data().join("named_volumes/shop").join(name);
+        let rows = |name| fs::read_to_string(volume(name).join("rows")).unwrap_or_default();
+        cluster.sh(&shop, &format!("floe deploy {}", file("old").display())).ok();
+
+        let upgrade = Running::start(cluster.script(&shop, &format!("exec $FLOE deploy -upgrade old {}", file("new").display())));
+        upgrade.wait_for("waiting for the batch job \"backfill\" to end");
+        let is_stopped = |id: &str| api.get(&format!("/v1/job/{id}?namespace=shop"))["Stop"] == true;
+        assert_eq!([is_stopped("import"), is_stopped("web")], [true, false]);
+        let written = rows("old").len();
+        eventually("the batch job writes on", || (rows("old").len() > written).then_some(()));
+        fs::write(volume("old").join("end"), "").unwrap();
+        assert!(upgrade.wait().success());
+
+        assert_has_acknowledged(&cluster.sh(&shop, "floe logs -all backfill").ok(), &rows("new"));
+        assert_eq!([is_stopped("import"), is_stopped("web")], [false, false]);
+    });
+}
+
+/// The image lacks sqlite3, which the copy of a stopped job's files does not need.
+const DIARY: &str = r#"{
+  app = "diary";
+  job.web.update.min_healthy_time = "100ms";
+  job.web.group.web.backup = { schedule = "manual"; database = "sqlite"; };
+  job.web.group.web.task.t = { driver = "docker"; user = "root"; resources = { cpu = 10; memory = 32; };
+    config = { image = "IMAGE"; init = true; volume_driver = "local"; volumes = [ "VOLUME:/srv" ];
+      args = [ "while sleep 0.1; do r=$(cat /proc/sys/kernel/random/uuid); echo $r >>/srv/rows && echo ok $r; done" ]; }; };
+}"#;
+
+#[test]
+fn an_upgrade_stops_a_database_that_is_its_own_writer() {
+    world(|world| {
+        let (cluster, diary, image) = (Cluster::start(world, true), Project::new("diary", true, false), wiki_image(world));
+        let file = |volume| world.file(&format!("{volume}.nix"), DIARY.replace("IMAGE", &image).replace("VOLUME", volume));
+        cluster.sh(&diary, &format!("floe deploy {}", file("one").display())).ok();
+        assert_contains(&cluster.sh(&diary, &format!("floe deploy -upgrade one {}", file("two").display())).ok(), &["stopped the app"]);
+        let log = cluster.sh(&diary, "floe logs -all web").ok();
+        assert_has_acknowledged(&log, &fs::read_to_string(cluster.agent.data().join("named_volumes/diary/two/rows")).unwrap());
+    });
+}
