@@ -180,6 +180,10 @@ impl Running {
         kill(Pid::from_raw(i32::try_from(self.id()).unwrap()), signal).expect("signal a command");
     }
 
+    pub(crate) fn has_exited(&self) -> bool {
+        self.child.lock().unwrap().try_wait().unwrap().is_some()
+    }
+
     /// Waits for the command to exit and for its standard output to end.
     pub(crate) fn wait(&self) -> ExitStatus {
         self.out.wait_for(|_| false);

@@ -3,6 +3,7 @@
 //! `crates/cli/tests/fixtures/VERSION/folder.tar.gz` is the data directory that an agent of that cluster version left behind. Each run also
 //! creates and reads a fresh one, which keeps the fixture generator tested. The README of the fixtures shows how to save it.
 
+mod archive;
 mod dumps;
 pub(crate) mod files;
 

@@ -49,6 +49,7 @@ mod cluster_add;
 mod cluster_flake;
 mod cluster_jobs;
 mod cluster_objects;
+mod combinations;
 mod commands;
 mod compose;
 mod containers;

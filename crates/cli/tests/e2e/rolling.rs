@@ -3,6 +3,8 @@
 //! Mixed-version clusters are tested in consensus/tests/consensus/versions.rs, where a server can pretend to be older, and here against an older
 //! build with `./dev upgrade COMMIT`.
 
+mod data;
+
 use crate::{
     agent::Agent,
     api::id,
