@@ -18,17 +18,8 @@ pub(super) struct Project<'w> {
 impl<'w> Project<'w> {
     pub(super) fn create(world: &'w World, row: Row, programs: &'w Programs) -> Self {
         let project = Self { world, row, programs, edition: Cell::new(row.editions()[0]) };
-        let jobs = match (row.route, row.driver) {
-            (Route::Short, Driver::Image) => Some("import ./app/short.nix null"),
-            (Route::Short, Driver::Nix) => Some("{ pkgs, ... }: import ./app/short.nix pkgs"),
-            (Route::Long | Route::Declared, _) => Some("import ./app/long.nix"),
-            (Route::Compose, _) => None,
-        };
         run(world.program("mkdir", &[world.dir().join("shop").to_str().unwrap()])).ok();
         run(project.command(&format!("cp -r {SOURCES}/app ."))).ok();
-        if let Some(jobs) = jobs {
-            world.file("shop/jobs.nix", jobs);
-        }
         if project.has_flake() {
             let nixpkgs = world.dir().join("nixpkgs").display().to_string();
             world.file("shop/flake.nix", format!(r#"{{ inputs.nixpkgs.url = "path:{nixpkgs}"; outputs = _: {{ }}; }}"#));
@@ -60,10 +51,18 @@ impl<'w> Project<'w> {
     /// Changes a variable of the site, the cron and the database, which replaces their tasks.
     pub(super) fn write(&self, release: u32) {
         self.world.file("shop/app/row.json", self.parameters(release));
-        if self.row.route == Route::Compose {
-            let render = "nix eval --json --file app/compose.nix";
-            run(self.command(&format!("{render} project >compose.yaml; {render} backfill >../backfill.json"))).ok();
-        }
+        let jobs = match self.row.route {
+            Route::Short if self.has_flake() => "{ pkgs, ... }: import ./app/short.nix pkgs",
+            Route::Short => "import ./app/short.nix null",
+            Route::Long | Route::Declared => "import ./app/long.nix",
+            Route::Compose => {
+                let render = "nix eval --json --file app/compose.nix";
+                run(self.command(&format!("{render} project >compose.yaml; {render} backfill >../backfill.json"))).ok();
+                return;
+            }
+        };
+        // The revision of declared jobs is a digest of this file, without its imports.
+        self.world.file("shop/jobs.nix", format!("# Release {release}\n{jobs}"));
     }
 
     /// Writes the next edition, and returns the command that upgrades to it.
@@ -88,7 +87,7 @@ impl<'w> Project<'w> {
 
     /// The command that starts the batch job, if the files cannot have it.
     pub(super) fn start_batch(&self) -> Option<&'static str> {
-        let command = "jq '. + { literal: true }' ../backfill.json >../job.json; floe job run -namespace shop -detach ../job.json";
+        let command = "floe job run -namespace shop -detach ../backfill.json";
         ((self.row.route, self.row.writers) == (Route::Compose, Writers::Batch)).then_some(command)
     }
 

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     api::text,
     command::{Outcome, Running},
-    world::World,
+    world::{WAIT_TIMEOUT, World},
 };
 use serde_json::Value;
 use std::{
@@ -23,8 +23,6 @@ use std::{
 pub(super) const SHOP: &str = "shop";
 /// Two servers overlap for at least a second, the `min_healthy_time`.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A first release of a replicated database takes minutes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Trial<'w> {
     pub(super) world: &'w World,
@@ -81,13 +79,13 @@ impl<'w> Trial<'w> {
     }
 
     pub(crate) fn wait<T>(&self, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             self.witness.borrow_mut().look(self.world);
             if let Some(found) = poll() {
                 return found;
             }
-            assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?}: {what}");
+            assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?}: {what}");
             thread::sleep(POLL_INTERVAL);
         }
     }

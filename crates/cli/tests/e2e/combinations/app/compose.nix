@@ -39,5 +39,8 @@ in
       // when (row.writers == "batch" && !isReplicated) { ports = [ (toString port) ]; };
     };
   };
-  backfill.job.backfill = batchOf (loginOf "shop-db.service.floe" password) { };
+  backfill = {
+    literal = true;
+    job.backfill = batchOf (loginOf "shop-db.service.floe" password) { };
+  };
 }
