@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(in crate::http) async fn accept(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, state) = begin::<VolumeAcceptRequest>(ctx).await?;
+    let (request, namespace, state) = begin::<VolumeAcceptRequest>(ctx, |request| &request.volume).await?;
     let known = select::volume(&state, &namespace, &request.volume, false)?;
     let volume = &known.volume;
     select::refuse_csi(volume, "has no mark to accept: restore it, or deregister it and register it again")?;

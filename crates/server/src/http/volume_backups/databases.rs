@@ -54,7 +54,7 @@ async fn choose(ctx: &Ctx, state: &State, part: VolumeRestorePart) -> Result<(Sa
 }
 
 pub(in crate::http) async fn drill(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, state) = begin::<VolumeRestorePart>(ctx).await?;
+    let (request, namespace, state) = begin::<VolumeRestorePart>(ctx, |request| &request.volume).await?;
     if ctx.is_retry(&state) {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
@@ -87,7 +87,7 @@ pub(in crate::http) async fn dump(ctx: &Ctx) -> Result<Reply, Failure> {
 
 /// Starts a backup whose dump is made by the given job's image. PostgreSQL's newer tools know what a newer server needs.
 pub(in crate::http) async fn dump_for_upgrade(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, state) = begin::<VolumeUpgradeDumpRequest>(ctx).await?;
+    let (request, namespace, state) = begin::<VolumeUpgradeDumpRequest>(ctx, |request| &request.volume).await?;
     if ctx.is_retry(&state) {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }

@@ -14,7 +14,7 @@ use floe_restic::{BackupState, IMPORTED_DUMP, SavedVolume, VolumeLabels};
 use floe_state::known_volumes::VolumePolicy;
 
 pub(in crate::http) async fn dump(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (selector, namespace, state) = begin::<VolumeSelector>(ctx).await?;
+    let (selector, namespace, state) = begin::<VolumeSelector>(ctx, |selector| selector).await?;
     ctx.check_capability(&namespace, Capability::SubmitJob)?;
     let known = select::volume(&state, &namespace, &selector, false)?;
     let volume = &known.volume;

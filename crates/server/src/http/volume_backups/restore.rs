@@ -35,7 +35,7 @@ use floe_scheduler::volumes::{check_restart, check_target};
 use floe_state::{State, volume_operations::MAX_RUNNING_OPERATIONS};
 
 pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, earlier) = begin::<VolumeRestoreRequest>(ctx).await?;
+    let (request, namespace, earlier) = begin::<VolumeRestoreRequest>(ctx, |request| &request.volume).await?;
     if ctx.is_retry(&earlier) {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }

@@ -3,7 +3,7 @@
 use super::{require_version, select, views};
 use crate::{
     core::{
-        ServerError,
+        Server, ServerError,
         host_volumes::{remove, specification},
         volume_operations::{
             backup_of, dump_kind, propose, repository,
@@ -20,7 +20,7 @@ use crate::{
 };
 use floe_api::{
     rpc::VolumeStep,
-    types::{VolumeBackupRequest, VolumeMoveRequest, VolumePurgeRequest},
+    types::{VolumeBackupRequest, VolumeMoveRequest, VolumePurgeRequest, VolumeSelector},
 };
 use floe_control::volumes::select::{is_in_use, job_of, unlisted};
 use floe_model::{
@@ -39,19 +39,41 @@ use floe_state::{
 };
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a request waits for a node to delete a volume's data.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Decodes the body, and returns it with the request's namespace and the current state.
-pub(super) async fn begin<T: DeserializeOwned>(ctx: &Ctx) -> Result<(T, Namespace, State), Failure> {
+/// How long a request waits for a scheduled backup of its volume.
+const SCHEDULED_WAIT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Decodes the body, and returns it with the request's namespace and the current state. `volume` finds the volume in the body.
+pub(super) async fn begin<T: DeserializeOwned>(ctx: &Ctx, volume: fn(&T) -> &VolumeSelector) -> Result<(T, Namespace, State), Failure> {
     let (decoded, namespace) = (ctx.decode::<T>()?, select::namespace(ctx)?);
     if let Some(field) = decoded.unknown.first() {
         return Err(Failure::bad(format!("unknown field {field}")));
     }
     let state = volume_reports::wait(ctx.server()?).await?;
     require_version(&state)?;
+    let name = volume(&decoded.value).name.clone();
+    let state = await_scheduled_backup(ctx.server()?, state, &namespace, &name).await;
     Ok((decoded.value, namespace, state))
+}
+
+/// The state once no scheduled backup of the named volume runs, or the wait is over. A volume's first backup starts a minute after its
+/// deploy, just when a script that sets the app up restores or saves that volume, and would make that command fail at random.
+async fn await_scheduled_backup(server: &Server, mut state: State, namespace: &Namespace, name: &str) -> State {
+    let is_in_the_way = |operation: &DataOperation| {
+        (operation.kind, &operation.volume.namespace, operation.volume.name.as_str()) == (OperationKind::Backup, namespace, name)
+            && !operation.scheduled_for.is_never()
+    };
+    let deadline = Instant::now() + SCHEDULED_WAIT;
+    while state.running_data_operations().any(|operation| is_in_the_way(operation)) && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        state = server.view();
+    }
+    state
 }
 
 fn command(ctx: &Ctx, operations: Vec<DataOperation>) -> Command {
@@ -91,7 +113,7 @@ pub(super) fn join(ctx: &Ctx, state: &State, wanted: &DataOperation, backups: &[
 }
 
 pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, state) = begin::<VolumeBackupRequest>(ctx).await?;
+    let (request, namespace, state) = begin::<VolumeBackupRequest>(ctx, |request| &request.volume).await?;
     if ctx.is_retry(&state) {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
@@ -146,7 +168,7 @@ pub(super) fn authorize(ctx: &Ctx, namespace: &Namespace, backup: &DataOperation
 }
 
 pub(in crate::http) async fn relocate(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, state) = begin::<VolumeMoveRequest>(ctx).await?;
+    let (request, namespace, state) = begin::<VolumeMoveRequest>(ctx, |request| &request.volume).await?;
     if ctx.is_retry(&state) {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
     }
@@ -256,7 +278,7 @@ async fn check_last_copy(ctx: &Ctx, state: &State, known: &floe_state::known_vol
 }
 
 pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
-    let (request, namespace, state) = begin::<VolumePurgeRequest>(ctx).await?;
+    let (request, namespace, state) = begin::<VolumePurgeRequest>(ctx, |request| &request.volume).await?;
     let force = ctx.query.flag("force").map_err(Failure::bad)?;
     let is_unlisted = ctx.query.flag("unlisted").map_err(Failure::bad)?;
     let known = match select::volume(&state, &namespace, &request.volume, true) {
