@@ -73,6 +73,8 @@ fn keep_sources(task: &mut Task) {
     if runs_images(&task.driver) {
         task.config.retain(|key, _| KEPT_KEYS.contains(&key.as_str()));
     }
+    // A Nix task would create its named volumes, and an upgrade or a move overwrites none that exists.
+    task.config.retain(|key, _| !["mount", "mounts"].contains(&key.as_str()));
     // A template may wait for a service that does not run yet, but it may also hold a registry's password.
     let is_interpolated =
         ["image", "auth", "packages"].iter().filter_map(|key| task.config.get(*key)).any(|value| value.to_string().contains("${"));
