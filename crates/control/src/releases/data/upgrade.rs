@@ -15,6 +15,8 @@ use crate::{
 use floe_model::{
     Job, Node, NodeId, TaskGroup,
     backup_policy::{Consistency, Database, PROBES_ATTRIBUTE},
+    container::compose::is_compose,
+    container_network::is_isolated,
     data_step::{DataAction, DataStatus, DataStep},
     data_volume::DataVolume,
     ids::alloc_index,
@@ -72,6 +74,23 @@ fn check_only_serves(group: &TaskGroup) -> Result<(), String> {
     }
 }
 
+/// Refuses a group with its own `dump` command that nothing shows to be a server. Its task then writes by itself, also after the dump.
+fn check_has_clients(deploy: &Deploy, job: &Job, group: &TaskGroup) -> Result<(), String> {
+    let has_port = group.networks.iter().any(|network| !network.reserved_ports.is_empty() || !network.dynamic_ports.is_empty());
+    // Each Compose service has a name in the catalog.
+    let has_service = group_services(group).any(|service| !service.port_label.is_empty() || !is_compose(group));
+    let is_needed = deploy.jobs.iter().flat_map(Job::job_dependencies).any(|dependency| job.id == *dependency.job);
+    let is_server = has_port || has_service || is_needed || group.tasks.iter().any(|task| !is_isolated(group, task));
+    if is_server || group.backup.as_ref().is_none_or(|block| block.database.is_some()) {
+        return Ok(());
+    }
+    Err(format!(
+        "job {:?} has no port and no job depends on it, so it seems to write its volume by itself, and the new volume would lack its writes \
+         after the dump: if it is a server, first deploy it with its port; otherwise use floe volume backup and floe volume restore -to",
+        job.id
+    ))
+}
+
 /// Finds the database whose volume is called `name`.
 ///
 /// # Errors
@@ -88,6 +107,7 @@ pub fn find<'a>(state: &'a State, deploy: &'a Deploy, name: &str) -> Result<Upgr
         return Err("the database has several instances".to_owned());
     }
     check_only_serves(group)?;
+    check_has_clients(deploy, job, group)?;
     if old.is_csi {
         return Err(format!(
             "the {old} cannot be upgraded in one step: stop its writers, run floe volume backup, deploy the new version with a new volume \
