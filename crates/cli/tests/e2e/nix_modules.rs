@@ -167,7 +167,7 @@ fn parsed(name: &str, text: &str) -> String {
 #[test]
 fn an_app_in_the_short_form_has_the_same_jobs_with_nix() {
     let (nix, samples) = (Evaluator::new(), repository().join("formats/apps"));
-    for name in ["changed", "django", "failover", "least", "mariadb"] {
+    for name in ["changed", "django", "exclusive", "failover", "least", "mariadb"] {
         let file = samples.join(format!("{name}.nix"));
         assert_eq!(parsed("a.json", &stdout(&nix.render(&file))), parsed("a.nix", &fs::read_to_string(&file).unwrap()), "{name}");
     }
@@ -177,6 +177,24 @@ fn an_app_in_the_short_form_has_the_same_jobs_with_nix() {
     let [found, frozen] =
         [stdout(&jobs), fs::read_to_string(samples.join("packages.json")).unwrap()].map(|text| text.parse::<Json>().unwrap());
     assert_eq!(found, frozen);
+}
+
+#[test]
+fn a_package_of_another_major_version_is_refused() {
+    let nix = Evaluator::new();
+    let app = |name: &str| {
+        format!(
+            r#"{{ app = {{ name = "a"; image = "a:1"; migrate = "x"; postgres = {{ version = 17; package = {{ outPath = "/p"; name = "{name}"; }}; }}; }}; }}"#
+        )
+    };
+    let tools = r#"lib.genAttrs [ "bash" "coreutils" "gnugrep" "gnused" ] (name: { outPath = "/${name}"; })"#;
+    for (name, is_refused) in [("postgresql-17.10", false), ("postgresql-18.7", true), ("postgresql-and-plugins-18.7", true)] {
+        let file = nix.write("app.nix", &app(name));
+        let output = nix.evaluate(&format!("self.lib.evalJobs {{ args.pkgs = {tools}; file = {}; }}", file.display()));
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let is_named = errors.contains("the package has PostgreSQL 18, but version is 17");
+        assert_eq!((!output.status.success(), is_named), (is_refused, is_refused), "{name}: {errors}");
+    }
 }
 
 #[test]

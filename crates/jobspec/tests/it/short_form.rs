@@ -68,10 +68,6 @@ fn a_mistake_is_named_by_its_key_and_line() {
         ("web.port = 80; volumes.a = \"/a:ro\";", "app.volumes.a: expected an absolute path"),
         ("web.port = 80; volumes.a = \"/local\";", "app.volumes.a: each task has a directory"),
         ("web = { port = 80; count = 2; exclusive = true; };", "app.web.count: an exclusive site has one instance"),
-        (
-            "postgres = { version = 17; package = { outPath = \"/nix/store/a\"; name = \"postgresql-18.7\"; }; };",
-            "app.postgres.package: the package has PostgreSQL 18, but version is 17",
-        ),
         ("postgres = 17; mariadb = 11;", "app.mariadb: an app has one database"),
         ("volumes.a = \"/a\";", "app.volumes: volumes need web or a worker"),
         ("volumes.a = \"a\";", "app.volumes.a: expected an absolute path"),

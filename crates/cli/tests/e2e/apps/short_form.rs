@@ -116,3 +116,34 @@ fn init_writes_a_valid_file_for_the_dockerfile_and_overwrites_nothing() {
         assert_contains(&init(&["app", "init", "-port", "80", "blog"]).ok(), &["blog, on port 80"]);
     });
 }
+
+mod slow {
+    use super::*;
+
+    /// The site takes a lock, as Gitea's queue does.
+    const LOCKING: &str = r#"{ revision ? "1", exclusive ? false }: {
+      app = {
+        name = "git";
+        image = "@APP@";
+        env.REVISION = revision;
+        volumes.data = "/files";
+        web = { inherit exclusive; count = 1; port = 8000; };
+        web.command = "busybox mkdir /files/lock || exit 1; trap 'busybox rmdir /files/lock; exit' TERM INT; busybox httpd -f -p $PORT & wait";
+      };
+      job.web = { update.min_healthy_time = "1s"; group.web.restart.delay = "1s"; };
+    }"#;
+
+    #[test]
+    fn the_failed_release_of_an_app_that_locks_its_data_names_the_key() {
+        world(|world| {
+            let registry = Registry::start();
+            let project = project(world, &registry);
+            world.file("app/jobs.nix", LOCKING.replace("@APP@", &registry.name("app:v1")));
+            project.floe("deploy").ok();
+            let failed = project.floe("deploy -var revision=2");
+            assert_eq!(failed.code, Some(1), "{failed:#?}");
+            assert_contains(&(failed.stdout + &failed.stderr), &["volume \"data\"", "web.exclusive = true"]);
+            project.floe("deploy -var revision=2 -var exclusive=true").ok();
+        });
+    }
+}

@@ -175,7 +175,7 @@ fn volume_backups_need_cluster_version_14() {
 fn changing_the_block_replaces_no_allocation() {
     let mut w = running(&volume_job(1, false));
     let before = w.find_alloc("web.g[0]").id.clone();
-    assert!(w.state.volume_policies().is_empty());
+    assert!(w.state.volume_policies().iter().all(|(_, policy)| policy.is_default));
     w.register(&database());
     settle(&mut w);
     assert_eq!(w.find_alloc("web.g[0]").id, before);
