@@ -3,7 +3,7 @@
 use crate::{
     app_sequences::project::{Cluster, Project},
     command::Running,
-    images::{image, layer},
+    images::{image, layer, registry::Registry},
     volume_backups::fixtures::assert_contains,
     world::{World, eventually, world},
 };
@@ -13,14 +13,15 @@ use std::{
 };
 
 /// An image that runs as the user `web`, and has the file `seed` in its `VOLUME` /pages.
-fn wiki_image(world: &World) -> String {
-    let (mut wiki, root, layout) = (image(world, "wiki"), world.dir().join("wiki"), world.dir().join("layout"));
+fn wiki_image(world: &World, registry: &Registry) -> String {
+    let (mut wiki, root) = (image(world, "wiki"), world.dir().join("wiki"));
     world.file("wiki/pages/seed", "seed");
     fs::set_permissions(root.join("pages"), fs::Permissions::from_mode(0o777)).unwrap();
     wiki.layers.push(layer(&root));
     (wiki.run["Volumes"], wiki.run["User"]) = (serde_json::json!({ "/pages": {} }), "web".into());
-    wiki.write_layout(&layout, "v1");
-    format!("oci:{}:v1", layout.display())
+    wiki.run["Entrypoint"] = serde_json::json!([]);
+    registry.push("wiki", "v1", &wiki);
+    registry.name("wiki:v1")
 }
 
 /// Makes the project's database write into its image's `VOLUME`, and gives it these mounts.
@@ -81,7 +82,8 @@ fn the_files_in_an_images_volume_can_be_given_up() {
 #[test]
 fn the_advised_line_keeps_what_a_short_form_app_writes_meanwhile() {
     world(|world| {
-        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world));
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
         let deploy = |version: u32, line: &str| {
             let script = "while sleep 0.1; do r=$(cat /proc/sys/kernel/random/uuid); echo $r >>/pages/rows && echo ok $r; done";
             let app = format!(r#"name = "wiki"; image = "{image}"; env.V = "{version}"; workers.edit = "{script}"; {line}"#);
@@ -108,7 +110,7 @@ fn assert_has_acknowledged(log: &str, rows: &str) {
 
 const PHOTOS: &str = r#"let
   task = readonly: script: { driver = "docker"; user = "root"; resources = { cpu = 10; memory = 32; };
-    config = { image = "IMAGE"; init = true; args = [ script ]; mount = { type = "volume"; source = "uploads"; target = "/srv"; inherit readonly; }; }; };
+    config = { image = "IMAGE"; init = true; args = [ "sh" "-c" script ]; mount = { type = "volume"; source = "uploads"; target = "/srv"; inherit readonly; }; }; };
   update.min_healthy_time = "200ms";
 in {
   app = "photos";
@@ -120,9 +122,10 @@ in {
 #[test]
 fn the_readers_of_a_volume_see_what_its_writer_wrote() {
     world(|world| {
+        let registry = Registry::start();
         let cluster = Cluster::start(world, false);
         world.agent("n2").client_of(&cluster.agent).start();
-        let file = world.file("photos.nix", PHOTOS.replace("IMAGE", &wiki_image(world)));
+        let file = world.file("photos.nix", PHOTOS.replace("IMAGE", &wiki_image(world, &registry)));
         let photos = Project::new("photos", true, false);
         cluster.sh(&photos, &format!("floe deploy {}; floe job periodic force report", file.display())).ok();
         let all = cluster.agent.api().get("/v1/allocations?namespace=photos");
@@ -135,7 +138,7 @@ fn the_readers_of_a_volume_see_what_its_writer_wrote() {
 /// `backfill` prints each row that `db` has acknowledged, until the volume has the file `end`.
 const BACKFILL: &str = r#"let
   task = script: config: { driver = "docker"; user = "root"; kill_timeout = "1s"; resources = { cpu = 10; memory = 32; };
-    config = config // { image = "IMAGE"; network_mode = "host"; init = true; args = [ script ]; }; };
+    config = config // { image = "IMAGE"; network_mode = "host"; init = true; args = [ "sh" "-c" script ]; }; };
 in {
   app = "shop";
   job.db.update.min_healthy_time = "100ms";
@@ -151,8 +154,9 @@ in {
 #[test]
 fn an_upgrade_keeps_the_rows_of_a_running_batch_job() {
     world(|world| {
+        let registry = Registry::start();
         let cluster = Cluster::start(world, true);
-        let (shop, image, api) = (Project::new("shop", true, false), wiki_image(world), cluster.agent.api());
+        let (shop, image, api) = (Project::new("shop", true, false), wiki_image(world, &registry), cluster.agent.api());
         let file = |volume| world.file(&format!("{volume}.nix"), BACKFILL.replace("IMAGE", &image).replace("VOLUME", volume));
         let volume = |name| cluster.agent.data().join("named_volumes/shop").join(name);
         let rows = |name| fs::read_to_string(volume(name).join("rows")).unwrap_or_default();
@@ -179,13 +183,14 @@ const DIARY: &str = r#"{
   job.web.group.web.backup = { schedule = "manual"; database = "sqlite"; };
   job.web.group.web.task.t = { driver = "docker"; user = "root"; resources = { cpu = 10; memory = 32; };
     config = { image = "IMAGE"; init = true; volume_driver = "local"; volumes = [ "VOLUME:/srv" ];
-      args = [ "while sleep 0.1; do r=$(cat /proc/sys/kernel/random/uuid); echo $r >>/srv/rows && echo ok $r; done" ]; }; };
+      args = [ "sh" "-c" "while sleep 0.1; do r=$(cat /proc/sys/kernel/random/uuid); echo $r >>/srv/rows && echo ok $r; done" ]; }; };
 }"#;
 
 #[test]
 fn an_upgrade_stops_a_database_that_is_its_own_writer() {
     world(|world| {
-        let (cluster, diary, image) = (Cluster::start(world, true), Project::new("diary", true, false), wiki_image(world));
+        let registry = Registry::start();
+        let (cluster, diary, image) = (Cluster::start(world, true), Project::new("diary", true, false), wiki_image(world, &registry));
         let file = |volume| world.file(&format!("{volume}.nix"), DIARY.replace("IMAGE", &image).replace("VOLUME", volume));
         cluster.sh(&diary, &format!("floe deploy {}", file("one").display())).ok();
         assert_contains(&cluster.sh(&diary, &format!("floe deploy -upgrade one {}", file("two").display())).ok(), &["stopped the app"]);
