@@ -295,7 +295,7 @@ fn other_operation(op: &DataOperation, facts: &Facts) -> Option<&'static str> {
 
 /// A long backup of a CSI volume must not keep its job down, as after a drain. A scheduled one is retried.
 fn gives_way(op: &DataOperation, facts: &Facts) -> bool {
-    facts.blocks_csi_volume && op.kind == Kind::Backup && matches!(op.phase, Phase::Copy | Phase::Dump)
+    facts.blocks_csi_volume && op.kind == Kind::Backup && matches!(op.phase, Phase::Verify | Phase::Copy | Phase::Dump)
 }
 
 fn is_aborted(op: &DataOperation) -> bool {

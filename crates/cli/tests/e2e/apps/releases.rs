@@ -205,10 +205,10 @@ fn backup_precedes_the_migration() {
         let app =
             Project::new(world, node(world).backs_up_to(&Repository::new(world)).static_volume("db", &world.dir().join("db")).start());
         let db = writer("db", "db");
-        app.agent.api().submit(&db);
+        app.agent.api().submit(&db.clone().group(|g| g["Disconnect"] = json!({ "LostAfter": 0 })));
         wait_for_start(&app.agent, &db, 1);
         world.file("app/jobs.nix", include_str!("jobs.nix").replace("migrate.type", "migrate.depends_on.job = \"db\"; migrate.type"));
-        app.floe("deploy -backup").fails(1, &["covered by a backup block"]);
+        app.floe("deploy -backup").fails(1, &["has no volume that is backed up"]);
 
         let block =
             json!({ "Schedule": "manual", "Before": ["/bin/sh", "-c", "test ! -e /data/broken || { cat /data/broken >&2; exit 1; }"] });

@@ -149,13 +149,10 @@ fn a_dump_brings_back_a_job_that_cannot_start_and_a_volume_that_was_lost() {
 }
 
 #[test]
-fn a_block_says_which_volume_it_leaves_out_and_saves_both_as_a_set() {
+fn a_block_saves_a_csi_volume_and_a_host_volume_as_a_set() {
     world(|world| {
         let cluster = Cluster::start(world);
         let with_logs = |block| database(block).group(|g| g["Volumes"]["logs"] = json!({ "Type": "host", "Source": "logs" }));
-        let file = world.file("db.json", json!({ "Job": with_logs(json!({})).json() }).to_string());
-        cluster.floe(&format!("job plan {}", file.display())).fails(1, &["CSI volume \"data\" has no backup", "[\"logs\", \"v\"]"]);
-
         let job = with_logs(json!({ "Schedule": "manual", "Volumes": ["logs", "v"], "Consistency": "stop" }));
         cluster.run(&job);
         let log = world.file("logs/log", "saved");

@@ -1,11 +1,11 @@
 //! A volume with a database server's files has one writer, although its job shows no database and declares that the volume is shared.
 
-use super::{EXIT, log, node, run, submit, updated, waiting, with_mode, writer};
+use super::{log, node, run, submit, updated, waiting, with_mode, writer};
 use crate::{
     api::{Api, text},
     job::Job,
     plan_effects::floe_job,
-    world::{World, world},
+    world::{World, eventually, world},
 };
 use serde_json::json;
 use std::fs;
@@ -14,7 +14,10 @@ const SINGLE: &str = "Waiting for single-writer host volume";
 
 /// An update of this job would start first.
 fn site(name: &str) -> Job {
-    with_mode(writer(name), "multi").set(|job| job["Update"] = json!({ "Order": "start_first", "MinHealthyTime": 1 }))
+    let serve = |group: &mut serde_json::Value| {
+        (group["Networks"], group["Services"]) = (json!([{ "Mode": "bridge" }]), json!([{ "Name": name, "Provider": "nomad" }]));
+    };
+    with_mode(writer(name), "multi").group(serve).set(|job| job["Update"] = json!({ "MinHealthyTime": 1 }))
 }
 
 fn create_server_files(world: &World) {
@@ -39,14 +42,13 @@ fn a_change_that_needs_two_writers_is_refused_and_an_update_stops_first() {
         agent.start();
         wait_reported(&api, &alloc);
         world.floe(&["job", "scale", "-detach", "db", "2"]).fails(1, &["its 2 allocations", "holds a database", "postgres.count"]);
-        floe_job(world, &["run", "-detach"], &updated(job.clone())).fails(1, &["remove order"]);
+        floe_job(world, &["run", "-detach"], &updated(job.clone()).set(|j| j["Update"]["Canary"] = json!(1))).fails(1, &["remove canary"]);
         world.floe(&["console", "db", "--", "true"]).fails(1, &["single writer", "floe exec"]);
         assert_eq!(api.allocs(&job).len(), 1);
 
-        let release = super::hold(&agent, &alloc);
-        let new = waiting(&api, &submit(&api, updated(with_mode(writer("db"), "multi"))), EXIT);
-        release();
-        assert_eq!(api.wait_output(&new, "t", "ready"), "start end start ready\n");
+        // The node would hold back a replacement that starts first, and the update would never end.
+        api.submit(&updated(job));
+        eventually("the replacement has started", || (log(world) == "start\nend\nstart\n").then_some(()));
     });
 }
 
@@ -59,6 +61,6 @@ fn the_node_holds_back_a_second_writer_that_no_server_has_refused() {
         waiting(&api, &submit(&api, writer("other")), SINGLE);
         // A backup tool is another program, and both jobs declare that they share the volume.
         run(&api, &site("tool"));
-        crate::world::eventually("two tasks have started", || (log(world) == "start\nstart\n").then_some(()));
+        eventually("two tasks have started", || (log(world) == "start\nstart\n").then_some(()));
     });
 }

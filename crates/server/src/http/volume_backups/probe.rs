@@ -24,9 +24,7 @@ pub(in crate::http) async fn backups(ctx: &Ctx) -> Result<Reply, Failure> {
     let (namespace, state) = (select::namespace(ctx)?, ctx.current_state().await?);
     let mut blocks = state.backup_blocks();
     blocks.retain(|(volume, block)| {
-        let is_wanted = block.policy.uses_scratch() || block.policy.periodic().is_some();
-        is_wanted
-            && !block.is_default
+        !block.is_default
             && !state.is_secondary_copy(volume)
             && block.job.namespace == namespace
             && super::selects(ctx, "job", block.job.id.as_str())
