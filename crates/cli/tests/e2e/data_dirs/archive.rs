@@ -17,7 +17,7 @@ use floe_model::managed_database::ArchiveStatus;
 use serde_json::{Value, json};
 use std::{fs, path::Path, sync::Arc, thread, time::Duration};
 
-/// Without `template0`, a base backup is a third smaller.
+/// Without `template0` and recycled log segments, the fixture is much smaller.
 const JOBS: &str = r#"{
   app = "shop";
   job.db.group.db = {
@@ -30,7 +30,7 @@ const JOBS: &str = r#"{
       driver = "docker"; resources.memory = 512;
       config = { image = "docker-archive:/var/cache/floe-stack/db-patroni17.tar"; volume_driver = "local"; volumes = [ "db:/var/lib/postgresql/data" ]; };
       env.POSTGRES_PASSWORD = "secret";
-      env.INIT_SQL = "ALTER DATABASE template0 IS_TEMPLATE false; DROP DATABASE template0; CREATE TABLE t (id text);";
+      env.INIT_SQL = "ALTER DATABASE template0 IS_TEMPLATE false; DROP DATABASE template0; ALTER SYSTEM SET wal_recycle = off; CREATE TABLE t (id text);";
     };
   };
 }"#;
@@ -130,6 +130,8 @@ fn create_fixture(archive: &Path) {
         // A conversion makes the server's copy the primary.
         cluster.deploy("");
         cluster.sql("INSERT INTO t VALUES ('before')");
+        // The log of `initdb` would be archived twice.
+        cluster.sql("SELECT pg_switch_wal(); CHECKPOINT");
         cluster.add("n2");
         cluster.add("n3");
         cluster.deploy(REPLICATION);
