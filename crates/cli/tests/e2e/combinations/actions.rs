@@ -4,7 +4,11 @@ use super::{
     axes::{Action, Data, Writers},
     trial::{SHOP, Trial, succeeded},
 };
-use crate::api::{id, text};
+use crate::{
+    api::{id, text},
+    command::Outcome,
+};
+use serde_json::Value;
 use std::time::{Duration, Instant};
 
 const STAGE: &str = "shop--qa";
@@ -36,6 +40,17 @@ impl Trial<'_> {
         self.running(&self.project.owner()).iter().map(id).collect()
     }
 
+    /// The version and the allocations of the job that has the volume.
+    fn owner_state(&self) -> (Value, Vec<String>) {
+        (self.get(&format!("/v1/job/{}", self.project.owner()))["Version"].clone(), self.owners())
+    }
+
+    /// A refusal names its subject, unlike an accident, and changes nothing.
+    fn assert_refused(&self, outcome: &Outcome, subject: &str, earlier: &(Value, Vec<String>)) {
+        assert!(outcome.stderr.contains(subject), "the error does not name {subject:?}: {}", outcome.stderr);
+        assert_eq!(&self.owner_state(), earlier, "a refusal has changed the job");
+    }
+
     fn replace_tasks(&self, line: &str, release: u32) {
         let before = self.owners();
         self.sh(line);
@@ -57,17 +72,15 @@ impl Trial<'_> {
     fn scale(&self) {
         let (job, before) = (self.project.owner(), self.owners());
         let scale = |count: usize| format!("floe job scale -namespace {SHOP} -detach {job} {count}");
-        let version = || self.get(&format!("/v1/job/{job}"))["Version"].clone();
-        let (earlier, line) = (version(), scale(before.len() + 1));
+        let (earlier, line) = (self.owner_state(), scale(before.len() + 1));
         let outcome = self.attempt(&line);
-        let has_one_writer = matches!(self.row.data, Data::Postgres | Data::Mariadb);
-        if has_one_writer && outcome.code != Some(0) {
-            assert!(outcome.stderr.contains(&self.project.volume()), "the refusal does not name the volume: {}", outcome.stderr);
-            assert_eq!((version(), self.owners()), (earlier, before), "a refusal has changed the job");
-            return;
+        if self.row.data.has_server() && outcome.code != Some(0) {
+            let reason = if self.row.data == Data::Replicated { "replicated".to_owned() } else { self.project.volume() };
+            return self.assert_refused(&outcome, &reason, &earlier);
         }
         succeeded(&line, outcome);
-        if !has_one_writer {
+        // The node may hold a second server back, but nothing else.
+        if !self.row.data.has_server() {
             self.wait("the new instance runs", || (self.owners().len() > before.len()).then_some(()));
         }
         self.wait("the site writes beside it", {
@@ -75,14 +88,14 @@ impl Trial<'_> {
             move || (began.elapsed() > PATIENCE && self.count_since(mark, |ack| ack.role == "site") > 0).then_some(())
         });
         self.sh(&scale(before.len()));
-        let is_live = |alloc: &&serde_json::Value| ["pending", "running"].contains(&text(&alloc["ClientStatus"]));
+        let is_live = |alloc: &&Value| ["pending", "running"].contains(&text(&alloc["ClientStatus"]));
         let live = || self.list(&format!("/v1/job/{job}/allocations")).iter().filter(is_live).count();
         self.wait("the new instance is gone", || (live() == before.len()).then_some(()));
     }
 
     /// The other writer goes on while the release could do harm, and ends once the site has served beside it for a while.
     fn upgrade(&self) {
-        let number = self.get("/v1/release/shop")["Number"].clone();
+        let (number, earlier) = (self.get("/v1/release/shop")["Number"].clone(), self.owner_state());
         let line = self.project.write_upgrade(2);
         let (mut is_running, mut was_down) = (self.row.writers != Writers::None, false);
         let (mut mark, mut fetched, mut served) = (self.mark(), Instant::now(), Instant::now());
@@ -104,6 +117,11 @@ impl Trial<'_> {
                 is_running = false;
             }
         });
+        // The site's own dump command needs the site, which would go on writing.
+        if self.row.data == Data::Files && outcome.code != Some(0) {
+            self.project.take_upgrade_back();
+            return self.assert_refused(&outcome, "web", &earlier);
+        }
         succeeded(&line, outcome);
         self.await_release(2);
         self.verify("after the upgrade");
@@ -155,7 +173,7 @@ impl Trial<'_> {
         let agent = &self.cluster.node(&self.data_node()).agent;
         agent.kill();
         agent.launch();
-        let is_healthy = |health: serde_json::Value| ["server", "client"].iter().all(|part| health[part]["ok"] != false);
+        let is_healthy = |health: Value| ["server", "client"].iter().all(|part| health[part]["ok"] != false);
         self.wait("the agent is healthy", || agent.api().try_get("/v1/agent/health").is_some_and(is_healthy).then_some(()));
     }
 
@@ -167,7 +185,7 @@ impl Trial<'_> {
         if self.row.data != Data::Replicated {
             self.go_back_to(&backup);
         }
-        let is_lost = |found: &serde_json::Value| found["Name"] == node && found["Status"] != "ready";
+        let is_lost = |found: &Value| found["Name"] == node && found["Status"] != "ready";
         self.wait("the node is lost", || self.list("/v1/nodes").iter().any(is_lost).then_some(()));
         self.sh(&format!("floe node replace -yes -with n1 {node}"));
     }

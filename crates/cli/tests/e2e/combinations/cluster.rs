@@ -33,7 +33,6 @@ impl Row {
             Action::Replace => true,
             // A drain does not move a Compose project, or a member of a replicated database.
             Action::Drain => self.route != Route::Compose && self.data != Data::Replicated,
-            Action::Scale => self.data == Data::Replicated,
             _ => false,
         }
     }

@@ -77,6 +77,11 @@ impl<'w> Project<'w> {
         }
     }
 
+    pub(super) fn take_upgrade_back(&self) {
+        self.edition.set(self.row.editions()[0]);
+        self.write(1);
+    }
+
     /// The command that releases the files, and waits for the result.
     pub(super) fn release(&self) -> &'static str {
         match self.row.route {

@@ -179,7 +179,10 @@ impl<'w> Trial<'w> {
 }
 
 pub(super) fn succeeded(line: &str, outcome: Outcome) -> String {
-    assert!(outcome.code == Some(0), "`{line}` has failed: {}", outcome.stderr.trim_end());
+    // A release reports its failure as progress.
+    let error: String =
+        outcome.stdout.split_inclusive('\n').filter(|line| line.starts_with('✗')).chain([outcome.stderr.as_str()]).collect();
+    assert!(outcome.code == Some(0), "`{line}` has failed: {}", error.trim_end());
     outcome.stdout
 }
 
