@@ -187,7 +187,7 @@ impl VolumeOperations {
             VolumeStep::Measure => {
                 let place = self.place("", volume).await?;
                 let usage = blocking(move || place.usage()).await?;
-                Ok(StepResult { bytes: usage.bytes, files: usage.files, ..StepResult::default() })
+                Ok(StepResult { bytes: usage.bytes, files: usage.files, modify_time: usage.modify_time, ..StepResult::default() })
             }
             VolumeStep::Command(command) => {
                 control.cancellable(async { Ok((self.context.run_command)(command.into()).await?) }).await.map(warn)

@@ -5,7 +5,7 @@
 //! another step of the operation first cancels the one that is running.
 
 use floe_model::backup_policy::Database;
-use floe_model::{AllocId, Namespace, Nanos, VolumeId, volume_operation::VolumeSet};
+use floe_model::{AllocId, Namespace, Nanos, Timestamp, VolumeId, volume_operation::VolumeSet};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -239,6 +239,8 @@ pub struct StepResult {
     pub bytes: u64,
     /// The number of its files and directories.
     pub files: u64,
+    /// When the newest of them was modified, according to `Measure`.
+    pub modify_time: Timestamp,
     /// The full ID of the restic snapshot that `Backup` made.
     pub snapshot: String,
     /// The bytes that `Backup` added to the repository, before compression.

@@ -4,6 +4,7 @@ use crate::{
     disk::measure::{WalkEntry, walk},
     volumes::databases::is_staging,
 };
+use floe_model::{Nanos, Timestamp};
 use floe_runtime::open_volume_source;
 use nix::{fcntl::OFlag, sys::stat::Mode};
 use rustix::{
@@ -45,6 +46,8 @@ pub(super) struct Usage {
     pub(super) bytes: u64,
     /// The files and directories, apart from a file system's empty `lost+found`.
     pub(super) files: u64,
+    /// When the newest of them was modified.
+    pub(super) modify_time: Timestamp,
     /// In a btrfs snapshot: a nested subvolume, which the snapshot lacks.
     pub(super) stub: Option<PathBuf>,
 }
@@ -54,13 +57,19 @@ pub(super) fn measure(path: &Path) -> Result<Usage, String> {
     let root = File::from(open_volume_source(path).map_err(|error| floe_errors::chain(&error))?);
     let metadata = root.metadata().map_err(failed("measure", path))?;
     if !metadata.is_dir() {
-        return Ok(Usage { bytes: metadata.blocks() * 512, files: u64::from(metadata.len() > 0), stub: None });
+        return Ok(Usage {
+            bytes: metadata.blocks() * 512,
+            files: u64::from(metadata.len() > 0),
+            modify_time: modify_time(&metadata),
+            stub: None,
+        });
     }
     let mut usage = Usage::default();
     let count = |WalkEntry { dir, name, metadata, .. }: WalkEntry<'_>| {
         let top = dir.iter().next().unwrap_or(name);
         if !is_staging(top) && (name != "lost+found" || !dir.as_os_str().is_empty()) {
             usage.files += 1;
+            usage.modify_time = usage.modify_time.max(modify_time(metadata));
             usage.bytes += metadata.blocks() * 512 / if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
             if metadata.is_dir() && metadata.ino() == BTRFS_STUB_INODE {
                 usage.stub = Some(dir.join(name));
@@ -70,6 +79,10 @@ pub(super) fn measure(path: &Path) -> Result<Usage, String> {
     };
     walk(Path::new(&format!("/proc/self/fd/{}/.", root.as_raw_fd())), count).map_err(failed("measure", path))?;
     Ok(usage)
+}
+
+fn modify_time(metadata: &fs::Metadata) -> Timestamp {
+    Timestamp(metadata.mtime_nsec()).plus(Nanos::from_secs(metadata.mtime()))
 }
 
 /// Whether a directory has a file with content, at any depth.

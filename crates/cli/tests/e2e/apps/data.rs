@@ -212,6 +212,9 @@ fn the_only_copy_of_a_volume_is_deleted_only_by_force() {
         cluster.sh(&shop, "floe deploy; floe volume backup data; floe volume restore -to saved data; floe volume backup saved").ok();
         cluster.sh(&shop, "floe volume restore -to unsaved data; floe volume delete saved").ok();
         cluster.sh(&shop, "floe volume delete unsaved").fails(1, &["is the only copy of its files", "it has no backup", "-force"]);
+        cluster.sh(&shop, "floe volume backup unsaved").ok();
+        std::fs::write(cluster.agent.data().join("named_volumes/shop/unsaved/later"), "row").unwrap();
+        cluster.sh(&shop, "floe volume delete unsaved").fails(1, &["may lack later writes", "-force"]);
         cluster.sh(&shop, "floe volume delete -force unsaved").ok();
 
         // The jobs start empty on another node, so the backup lacks the first node's last writes.

@@ -7,7 +7,10 @@ use crate::{
     http::{Ctx, page::run_blocking, reply::Failure},
 };
 use axum::http::StatusCode;
-use floe_api::{rpc::VolumeStep, types::VolumeSelector};
+use floe_api::{
+    rpc::{StepResult, VolumeStep},
+    types::VolumeSelector,
+};
 use floe_control::volumes::select::{self, PlanError, Selector};
 use floe_model::{Namespace, acl::Capability, volume_operation::VolumeRef};
 use floe_state::{State, command::Refusal, known_volumes::KnownVolume, volume_operations::DataRefusal};
@@ -73,10 +76,14 @@ pub(in crate::http) async fn is_empty(ctx: &Ctx, state: &State, volume: &VolumeR
     if volume.is_csi() {
         return Ok(false);
     }
+    Ok(measure(ctx, state, volume).await?.is_some_and(|result| result.files == 0))
+}
+
+/// Asks the volume's node what the volume has. `None` means that it has too many files to count them in time.
+pub(super) async fn measure(ctx: &Ctx, state: &State, volume: &VolumeRef) -> Result<Option<StepResult>, Failure> {
     let node = capable_node(state, volume, false).map_err(Failure::bad)?;
     let measured = run_once(&*ctx.agent, node, volume, VolumeStep::Measure, MEASURE_TIMEOUT).await;
-    let measured = measured.map_err(|error| Failure::text(StatusCode::FAILED_DEPENDENCY, format!("examine {volume}: {error}")))?;
-    Ok(measured.is_some_and(|result| result.files == 0))
+    measured.map_err(|error| Failure::text(StatusCode::FAILED_DEPENDENCY, format!("examine {volume}: {error}")))
 }
 
 /// Refuses what applies only to a volume on a node.

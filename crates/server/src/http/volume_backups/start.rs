@@ -22,6 +22,7 @@ use floe_api::{
     rpc::VolumeStep,
     types::{VolumeBackupRequest, VolumeMoveRequest, VolumePurgeRequest, VolumeSelector},
 };
+use floe_control::volumes::last_copy;
 use floe_control::volumes::select::{is_in_use, job_of, unlisted};
 use floe_model::{
     Namespace,
@@ -269,12 +270,16 @@ pub(in crate::http) fn check_live_copy(state: &State, volume: &VolumeRef, force:
 async fn check_last_copy(ctx: &Ctx, state: &State, known: &floe_state::known_volumes::KnownVolume) -> Result<(), Failure> {
     let volume = &known.volume;
     let is_reachable = state.node(&volume.node_id).is_some_and(|node| !node.status.is_unreachable());
-    match floe_control::volumes::last_copy::reason(state, known) {
-        Some(reason) if is_reachable && !select::is_empty(ctx, state, volume).await? => Err(Failure::bad(format!(
-            "{volume} is the only copy of its files, because {reason}: save them, and then delete it with -force"
-        ))),
-        _ => Ok(()),
+    if !is_reachable || last_copy::has_other_copy(state, known) {
+        return Ok(());
     }
+    let measured = select::measure(ctx, state, volume).await?;
+    if measured.as_ref().is_some_and(|found| found.files == 0) {
+        return Ok(());
+    }
+    last_copy::reason(state, known, measured.map(|found| found.modify_time)).map_or(Ok(()), |reason| {
+        Err(Failure::bad(format!("{volume} is the only copy of its files, because {reason}: save them, and then delete it with -force")))
+    })
 }
 
 pub(in crate::http) async fn purge(ctx: &Ctx) -> Result<Reply, Failure> {
