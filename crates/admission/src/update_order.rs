@@ -24,7 +24,7 @@ pub(crate) fn state_stop_first(job: &mut Job, cluster_version: u32) -> Vec<Strin
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
     use serde_json::json;
 

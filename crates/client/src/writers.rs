@@ -40,6 +40,8 @@ struct Entry {
     volumes: Vec<Written>,
     is_holder: bool,
     is_stopping: bool,
+    /// Whether its tasks have been allowed to start. Holders that exclude each other do not both have this for long.
+    has_turn: bool,
 }
 
 struct Written {
@@ -103,7 +105,7 @@ impl Writers {
         let volumes: Vec<_> = written.map(|writer| Written { path: path_of(host, alloc, &writer.volume), writer }).collect();
         if !volumes.is_empty() {
             let (namespace, name) = (alloc.namespace.clone(), alloc.name.clone());
-            let entry = Entry { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal() };
+            let entry = Entry { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal(), has_turn: false };
             self.change(|all| drop(all.insert(alloc.id.clone(), entry)));
         }
     }
@@ -150,6 +152,28 @@ impl Writers {
                 is_changed
             });
         });
+    }
+
+    /// Lets a holder's task start and returns `None`, or returns why it must wait.
+    ///
+    /// Two instances of an unknown server both acquire an empty volume. One creates the files, and the other fails. Its restart would then
+    /// run a second server on those files.
+    pub(crate) fn take_turn(&self, id: &AllocId) -> Option<String> {
+        let mut reason = None;
+        self.all.send_if_modified(|all| {
+            let Some(own) = all.get(id) else { return false };
+            let excludes = |other: &Entry| own.contended(other).any(|(own, theirs)| own.writer.excludes(&theirs.writer));
+            let first = all.iter().find(|(other, entry)| *other != id && entry.has_turn && excludes(entry));
+            reason = first.and_then(|(other, entry)| own.wait_reason(other, entry));
+            all.entry(id.clone()).and_modify(|own| own.has_turn = reason.is_none());
+            false
+        });
+        reason
+    }
+
+    /// Records that a task of the allocation runs, as one does that a previous agent has started.
+    pub(crate) fn mark_running(&self, id: &AllocId) {
+        self.all.send_if_modified(|all| all.get_mut(id).is_some_and(|entry| !std::mem::replace(&mut entry.has_turn, true)));
     }
 
     /// Repeats the search while a task runs, so that the servers know of a new database before its first update.

@@ -12,7 +12,7 @@ use crate::{
         image_setting,
     },
     data_directory::{possible_directories, volume_at},
-    data_volume::DataVolume,
+    data_volume::{DataVolume, mounted_named_volumes},
     disconnect::group_of,
     host_volume::AccessMode,
 };
@@ -36,6 +36,8 @@ pub struct Writer {
     server: Option<PathBuf>,
     /// The job and the group. A console or a run counts as its parent.
     group: (JobKey, String),
+    /// The repositories of the images that mount the volume.
+    images: Vec<String>,
     /// Whether the job declares that other programs write the volume too. Compose services share volumes by design.
     shares: bool,
 }
@@ -50,6 +52,7 @@ impl Writer {
         let id = if job.parent_id.is_empty() { job.id.clone() } else { JobId::new(&job.parent_id) };
         let describe = |(volume, mode): (DataVolume, AccessMode)| Self {
             server: servers.iter().find(|(own, _)| *own == volume).map(|(_, directory)| directory.clone()),
+            images: users(group, alloc_name, &volume).filter_map(repository).map(str::to_owned).collect(),
             volume,
             mode,
             has_server_files: false,
@@ -87,10 +90,12 @@ impl Writer {
     /// Whether the two must not write one directory at the same time.
     ///
     /// A server's lock file names a process ID, which means nothing in another container, so a second server starts and destroys the data.
-    /// Two different programs may declare that they share the volume, as a database and its backup tool do. That never covers two instances
-    /// of one group, because the short form and Compose declare it for every volume.
+    /// Two different programs may declare that they share the volume, as a database and its backup tool do. The short form and Compose
+    /// declare that for every volume, so it never covers two instances of one group. Nor does it cover one image with an unknown server,
+    /// whose entrypoint may start that server before any command, such as a migration.
     pub fn excludes(&self, other: &Self) -> bool {
-        let is_same_server = self.group == other.group || (self.is_server() && self.server == other.server);
+        let has_same_image = !self.is_server() && !other.is_server() && self.images.iter().any(|image| other.images.contains(image));
+        let is_same_server = self.group == other.group || has_same_image || (self.is_server() && self.server == other.server);
         let is_declared = self.shares && other.shares && !is_same_server;
         self.mode.conflicts_with(other.mode) || ((self.has_database() || other.has_database()) && !is_declared)
     }
@@ -102,8 +107,26 @@ pub fn files_attribute(alloc: &AllocId, position: usize) -> String {
     format!("{FILES_ATTRIBUTE}{alloc}.{position}")
 }
 
+/// The tasks of the named allocation that mount a volume.
+fn users<'g>(group: &'g TaskGroup, alloc_name: &'g str, volume: &'g DataVolume) -> impl Iterator<Item = &'g Task> {
+    group.tasks.iter().filter(move |task| match volume.is_named {
+        true => mounted_named_volumes(task, alloc_name).contains(&volume.name),
+        false => task
+            .volume_mounts
+            .iter()
+            .filter_map(|mount| group.volumes.get(&mount.volume))
+            .any(|own| volume.is_requested_by(own, alloc_name)),
+    })
+}
+
+/// The task's image without its tag and digest.
+fn repository(task: &Task) -> Option<&str> {
+    let image = image_setting(task, "image")?.split('@').next()?;
+    Some(image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(name, _)| name))
+}
+
 fn image_name(task: &Task) -> Option<&str> {
-    image_setting(task, "image")?.rsplit('/').next()?.split([':', '@']).next()
+    repository(task)?.rsplit('/').next()
 }
 
 /// The preset for a task with the image of a well-known database, which starts as the official one does.
@@ -167,7 +190,7 @@ fn locate(group: &TaskGroup, task: &Task, directory: &str) -> Option<(DataVolume
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
+    #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
     use super::*;
     use serde_json::{Value, json};
 
@@ -203,5 +226,7 @@ mod tests {
         assert!(!tool.excludes(&plain) && !tool.is_exclusive());
         let embedded = Writer { has_server_files: true, ..tool.clone() };
         assert!(embedded.excludes(&tool) && embedded.excludes(&plain) && !embedded.excludes(&db));
+        let others = ["shop:2", "restic:2"].map(|image| embedded.excludes(&writer("migrate", image, "/srv", shared("a"))));
+        assert_eq!(others, [true, false]);
     }
 }

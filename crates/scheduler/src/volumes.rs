@@ -15,7 +15,7 @@ pub(crate) use renames::expected_data;
 pub use restart::check_restart;
 pub use room::try_to_place;
 pub use target::check_target;
-pub use writers::{is_single_writer, second_writers};
+pub use writers::{is_single_writer, late_refusal, second_writers};
 
 use crate::feasible::{condition::Condition, pool_of};
 use floe_model::{

@@ -482,6 +482,12 @@ let
           when (hostnames != [ ]) { inherit hostnames; } // when (own ? check) { inherit check; }
         )
         // backupIn "web"
+        // when isExclusive {
+          scaling = {
+            min = 0;
+            max = 1;
+          };
+        }
         // {
           count = own.count or (if isExclusive then 1 else 2);
         };

@@ -1,9 +1,9 @@
-//! Makes a task wait until its group's volumes have the data that the node expects, and records who writes them.
+//! Makes a task wait until its group's volumes have the data that the node expects and no other single writer, and records who writes them.
 
 use super::step::{Hook, Launch, Step, TaskHook};
 use crate::{
     events::{Event, send},
-    task::error::blocking,
+    task::error::{LaunchError, blocking},
     writers::Writers,
 };
 use floe_model::{
@@ -52,6 +52,17 @@ impl Step for VolumeData {
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
+            self.writers.search(&launch.alloc.id).await.map_err(LaunchError::retryable)?;
+            while let Some(reason) = self.writers.take_turn(&launch.alloc.id) {
+                if is_poststop {
+                    return Err(reason.into());
+                }
+                if reason != reported {
+                    send(&launch.events, Event::DriverMessage(task.name.clone(), reason.clone())).await;
+                    reported = reason;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
             uses.iter().for_each(|used| self.ledger.note(used));
             Ok(())
         })
@@ -60,6 +71,7 @@ impl Step for VolumeData {
     /// A new named volume exists only now, and the task of an older agent has not passed the check.
     fn supervise(&self, alloc: &Arc<Allocation>, _: &str, _: &Arc<TaskProcess>, _: &mpsc::Sender<Event>) -> Option<Hook<'static>> {
         let uses = uses(alloc);
+        self.writers.mark_running(&alloc.id);
         uses.iter().for_each(|used| self.ledger.note(used));
         uses.iter().any(|used| used.writer.is_some()).then(|| Box::pin(self.writers.clone().watch_files(alloc.id.clone())) as Hook<'static>)
     }

@@ -21,7 +21,7 @@ pub(super) fn advice(state: &State, release: &Release, own: &ReleaseJob) -> Opti
         let is_new = |alloc: &Allocation| alloc.create_index > own.submit_index;
         let crashed = allocs.iter().find(|alloc| is_new(alloc) && has_crashed(alloc))?;
         let is_holder = |other: &&&Allocation| other.id != crashed.id && other.node_id == crashed.node_id && other.up_since().is_some();
-        (allocs.iter().filter(is_holder).filter(|other| !is_new(other) || !has_crashed(other)).count() == 1).then(|| {
+        (!floe_scheduler::volumes::is_single_writer(state, crashed) && allocs.iter().filter(is_holder).filter(|other| !is_new(other) || !has_crashed(other)).count() == 1).then(|| {
             format!(
                 "another instance was using volume {volume:?}: if the app locks its data, set web.exclusive = true, or in the long form \
                  count = 1 and update.order = \"stop_first\""

@@ -1,4 +1,5 @@
-//! Tasks whose backed-up volume is not where their image keeps its data, and instances or jobs that see different files in one volume.
+//! Tasks whose backed-up volume is not where their image keeps its data, instances or jobs that see different files in one volume,
+//! and instances that write one database.
 
 use crate::{Finding, Kind, finding::Object, text::job_command};
 use floe_control::releases::placement;
@@ -11,6 +12,7 @@ use floe_model::{
     phrase::Phrase,
     problem::Severity,
     service::requirements::group_services,
+    single_writer::Writer,
 };
 use floe_state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +24,36 @@ pub(super) fn check(state: &State) -> Vec<Finding> {
     let backed_up = state.jobs_that_write_volumes().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some()));
     let bypassed = backed_up.filter(|job| is_checked(job)).filter_map(|job| check_job(state, job));
     let mut found: Vec<_> = bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect();
+    found.extend(state.jobs_that_write_volumes().filter_map(|job| two_writers(state, job)));
     for finding in split_between_jobs(state) {
         if found.iter().all(|other| other.problem.id != finding.problem.id) {
             found.push(finding);
         }
     }
     found
+}
+
+/// Two instances that run on one database's files. They have started on an empty volume, or under an earlier floe version.
+fn two_writers(state: &State, job: &Job) -> Option<Finding> {
+    let key = job.key();
+    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+    state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()).for_each(|alloc| by_node.entry(&alloc.node_id).or_default().push(alloc));
+    let (volume, node) = by_node.into_iter().filter(|(_, allocs)| allocs.len() > 1).find_map(|(node, allocs)| {
+        let node = state.node(node)?;
+        let running = allocs.into_iter().filter(|alloc| alloc.up_since().is_some());
+        let writers: Vec<_> = running.flat_map(|alloc| Writer::of_alloc(alloc, Some(node))).filter(Writer::has_database).collect();
+        let has_rival = |(position, own): &(usize, &Writer)| {
+            !own.volume.name.contains("${")
+                && writers.iter().skip(position + 1).any(|other| other.volume == own.volume && own.excludes(other))
+        };
+        writers.iter().enumerate().find(has_rival).map(|(_, own)| (own.volume.clone(), node))
+    })?;
+    let summary = format!("Two instances of job {:?} write the database in {volume}", job.id);
+    let finding = Finding::new(Object::job(job), Kind::TwoWriters, Severity::Critical, &summary)
+        .cause(format!("Both run on node {}. Two servers on one directory destroy the data.", node.name));
+    Some(
+        finding.next("Set the count to 1. Then check the database, and restore a backup if it is damaged.", job_command("job status", job)),
+    )
 }
 
 /// The jobs of an app that declare one shared volume, and have separate copies of it.

@@ -5,8 +5,13 @@ use crate::{
     rules::{DistinctHosts, distinct_hosts},
 };
 use floe_model::{
-    Allocation, Job, JobType, Node, NodeId, TaskGroup, container::compose::is_compose, data_volume::is_local, host_volume::AccessMode,
-    ids::alloc_name, rollout::UpdateOrder, single_writer::Writer,
+    Allocation, Job, JobType, Node, NodeId, TaskGroup,
+    container::compose::is_compose,
+    data_volume::{DataVolume, is_local},
+    host_volume::AccessMode,
+    ids::alloc_name,
+    rollout::UpdateOrder,
+    single_writer::Writer,
 };
 use floe_state::{State, host_volumes::PendingAlloc};
 use std::collections::BTreeSet;
@@ -27,6 +32,15 @@ pub fn is_single_writer(view: &State, alloc: &Allocation) -> bool {
     writers_of(view, alloc).iter().any(Writer::is_exclusive)
 }
 
+/// Why a stored job cannot run as it is declared, now that a node has found a server's files in one of its volumes.
+pub fn late_refusal(view: &State, job: &Job) -> Option<String> {
+    let key = job.key();
+    let is_reported = |alloc: &Allocation| !alloc.is_terminal() && writers_of(view, alloc).iter().any(|writer| writer.has_server_files);
+    let has_files = |group: &&TaskGroup| view.allocs_of_job(&key).any(|alloc| alloc.task_group == group.name && is_reported(alloc));
+    let groups = job.task_groups.iter().filter(|group| group.count() > 1 && !DataVolume::written(group, "").is_empty());
+    groups.filter(has_files).flat_map(|group| written(view, job, group)).find_map(|own| own.refusal(job))
+}
+
 fn writers_of(view: &State, alloc: &Allocation) -> Vec<Writer> {
     Writer::of_alloc(alloc, view.node(&alloc.node_id).map(|node| &**node))
 }
@@ -44,6 +58,9 @@ pub fn second_writers(view: &State, job: &Job) -> Result<Vec<String>, String> {
     let is_other = |other: &Job| other.namespace != job.namespace || (other.id != job.id && other.parent_id != job.id.as_str());
     let keys: Vec<_> = view.jobs_that_write_volumes().filter(|other| is_other(other)).map(|other| other.key()).collect();
     let others: Vec<_> = keys.iter().flat_map(|key| view.allocs_of_job(key)).filter(|alloc| !alloc.is_terminal()).collect();
+    if let Some(refusal) = all.iter().find_map(|own| others.iter().find_map(|other| own.batch_refusal(view, job, other))) {
+        return Err(refusal);
+    }
     let mut lines = BTreeSet::new();
     for (position, own) in all.iter().enumerate() {
         // Compose services share volumes by design.
@@ -112,7 +129,7 @@ impl Written<'_> {
         } else if self.may_share_directory(job) {
             let replicas = "for PostgreSQL with failover, use postgres.count or a failover block; for servers that replicate by themselves, \
                             give each its own volume, or its own node with distinct_hosts";
-            (format!("its {} allocations", group.count()), format!("keep count at 1; {replicas}"))
+            (format!("its {} allocations", group.count()), format!("set count to 1; {replicas}"))
         } else if is_service && group.canaries() > 0 {
             ("a canary and the old allocation".to_owned(), "remove canary".to_owned())
         } else if is_service && group.update_order() == UpdateOrder::StartFirst {
@@ -121,7 +138,23 @@ impl Written<'_> {
             return None;
         };
         let cause = if writer.has_database() { "holds a database, which a second server would destroy" } else { "has a single writer" };
-        Some(format!("job {:?}, group {:?}: {writers} would write {}, but it {cause}: {remedy}", job.id, group.name, writer.volume))
+        Some(format!("group {:?}: {writers} would write {}, but it {cause}: {remedy}", group.name, writer.volume))
+    }
+
+    /// Why a batch job would wait for good: a service keeps the database that it wants to write. A migration would hold up its release.
+    fn batch_refusal(&self, view: &State, job: &Job, other: &Allocation) -> Option<String> {
+        let is_service = other.job.as_ref().is_some_and(|job| !job.job_type.is_batch());
+        if !job.job_type.is_batch() || !is_service || other.namespace != job.namespace {
+            return None;
+        }
+        let writer = writers_of(view, other).into_iter().find(|writer| writer.volume == self.writer.volume)?;
+        (writer.has_database() && self.writer.excludes(&writer) && self.may_meet(&other.node_id, &writer)).then(|| {
+            format!(
+                "group {:?}: it would write {} beside job {:?}, but that holds a database, which a second server would destroy: remove the \
+                 mount or make it read-only, and reach the database over the network",
+                self.group.name, writer.volume, other.job_id
+            )
+        })
     }
 
     fn within_group(&self, job: &Job) -> Vec<String> {

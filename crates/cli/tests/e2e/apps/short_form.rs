@@ -144,6 +144,7 @@ mod slow {
             assert_eq!(failed.code, Some(1), "{failed:#?}");
             assert_contains(&(failed.stdout + &failed.stderr), &["volume \"data\"", "web.exclusive = true"]);
             project.floe("deploy -var revision=2 -var exclusive=true").ok();
+            project.floe("job scale -namespace git web 2").fails(1, &["max"]);
         });
     }
 }

@@ -64,3 +64,21 @@ fn the_node_holds_back_a_second_writer_that_no_server_has_refused() {
         eventually("two tasks have started", || (log(world) == "start\nstart\n").then_some(()));
     });
 }
+
+#[test]
+fn of_two_instances_that_began_on_an_empty_volume_only_one_starts_again() {
+    world(|world| {
+        let (api, job) = (node(world).api(), site("db").copies(2));
+        api.submit(&job);
+        let starts = || fs::read_to_string(world.dir().join("data/log")).unwrap_or_default().matches("start").count();
+        eventually("both have started", || (starts() == 2).then_some(()));
+        create_server_files(world);
+        super::wait_problem(&api, "two-writers", "write the database in host volume");
+        floe_job(world, &["run", "-detach"], &writer("import").kind("batch")).fails(1, &["beside job \"db\"", "read-only"]);
+
+        let second = crate::api::id(&api.allocs(&job)[1]);
+        world.floe(&["alloc", "restart", &second]).ok();
+        api.wait_alloc(&second, "its task waits", |alloc| alloc["TaskStates"].to_string().contains(SINGLE));
+        assert_eq!(starts(), 2);
+    });
+}

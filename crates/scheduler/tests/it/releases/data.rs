@@ -345,8 +345,11 @@ fn a_writer_in_the_group_of_a_server_refuses_the_upgrade() {
     };
     let add_host = |db: &mut Job| *db = with_group_fields(db, json!({ "Services": [{ "Name": "db", "Hostnames": ["db.example.com"] }] }));
     let isolate = |db: &mut Job| *db = with_group_fields(db, json!({ "Networks": [{ "Mode": "none" }] }));
-    let cases: [(fn(&mut Job), &str); 3] =
-        [(add_task, "task \"site\" cannot be stopped"), (add_host, "serves db.example.com"), (isolate, "write its volume by itself")];
+    let cases = [
+        (add_task as fn(&mut Job), "task \"site\" cannot be stopped"),
+        (add_host, "serves db.example.com"),
+        (isolate, "write its volume by itself"),
+    ];
     for (edit, expected) in cases {
         let (mut w, mut old) = (three_nodes(), shop("db15"));
         old.jobs.iter_mut().filter(|job| job.id == "db").for_each(edit);
