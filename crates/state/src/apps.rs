@@ -101,6 +101,17 @@ impl App {
         }
         self.data.drain(..self.data.len().saturating_sub(MAX_DATA_USES));
     }
+
+    /// Records that a new mount gets data that the app has had before, as the files in an image's `VOLUME`.
+    pub fn record_earlier_data(&mut self, mount: Mount) {
+        self.data.retain(|used| !used.mount.is_same(&mount));
+        self.data.push(DataUse { mount, first_release: 0, last_release: 0, is_left: false });
+    }
+
+    /// Whether the mount's data is older than the releases that have the mount. A rollback to a version without it then leaves data behind.
+    pub fn has_earlier_data(&self, mount: &Mount) -> bool {
+        self.data.iter().any(|used| used.first_release == 0 && used.mount.is_same(mount))
+    }
 }
 
 impl AppSource {

@@ -22,7 +22,7 @@ pub(crate) struct DeployArgs {
     /// Name of the app [default: the one that the jobs belong to, or the ID of the main job]
     #[arg(long, value_name = "NAME", value_parser = |name: &str| floe_model::release::check_app(name).map(|()| name.to_owned()))]
     pub(crate) app: Option<String>,
-    /// Back up the volumes with a backup block before anything changes
+    /// Back up the app's volumes before anything changes
     #[arg(long)]
     pub(crate) backup: bool,
     /// Run the migration even if it is unchanged, or its last result is unknown

@@ -7,8 +7,8 @@
 //! | anything else, or nothing | The release is refused. |
 
 use floe_model::{
-    AllocClientStatus, Allocation, Job, JobId, Task, TaskGroup,
-    app::{LEAVE_KEY, mount_targets},
+    AllocClientStatus, Allocation, Job, JobId, JobType, Task, TaskGroup,
+    app::{LEAVE_KEY, Mount, mount_targets, mounts},
     change::needs_replacement,
     container::is_valid_name,
     data_step::DataAction,
@@ -17,10 +17,11 @@ use floe_model::{
     disconnect::group_of,
     image_files::{ImageFiles, is_disposable},
     release::Release,
+    rollout::UpdateOrder,
     validate::runs_images,
     volume_operation::{VolumeKind, VolumeRef},
 };
-use floe_state::State;
+use floe_state::{State, apps::App};
 use std::{collections::BTreeSet, path::Path};
 
 /// Files that a release takes along.
@@ -153,10 +154,13 @@ impl<'r> Successor<'r> {
 
 fn refusal(alloc: &Allocation, files: &ImageFiles, obstacle: Option<String>) -> String {
     let ImageFiles { task, path, .. } = files;
-    let name = Some(files.kept_in.clone()).filter(|name| !name.is_empty()).unwrap_or_else(|| volume_name(path));
+    let (name, way) = match files.kept_in.is_empty() {
+        true => (volume_name(path), "To keep them, mount a new named volume at that path, and deploy: floe copies them into it."),
+        false => (files.kept_in.clone(), "An earlier release has copied them into a volume. Mount that volume at that path, and deploy."),
+    };
     let advice = obstacle.unwrap_or_else(|| {
         format!(
-            "To keep them, mount a new named volume at that path, and deploy: floe copies them into it.\n      \
+            "{way}\n      \
              short form:  volumes.{name} = {path:?};\n      \
              job's config:  mount = [ {{ type = \"volume\"; source = {name:?}; target = {path:?}; }} ];"
         )
@@ -181,10 +185,28 @@ fn volume_name(path: &str) -> String {
 }
 
 /// The release with each transfer's volume on the node that has the files.
+///
+/// The old task writes that volume from now on, although its job does not say so. Its groups therefore stop first: an app that locks its
+/// data would fail beside it, and no backup would stop it meanwhile.
 pub fn placed(mut release: Release, transfers: &[Transfer]) -> Release {
     for Transfer { volume, .. } in transfers {
         release.new_volumes.retain(|new| !(new.is_named() && new.name == volume.name));
         release.new_volumes.push(volume.clone());
+        let services = release.jobs.iter_mut().filter_map(|own| own.spec.as_mut()).filter(|job| job.job_type == JobType::Service);
+        for group in services.flat_map(|job| &mut job.task_groups) {
+            if DataVolume::written(group, "").iter().any(|(data, _)| volume.is_named_by(data))
+                && let Some(update) = &mut group.update
+            {
+                update.order = Some(UpdateOrder::StopFirst);
+            }
+        }
     }
     release
+}
+
+/// The app with the transfers' volumes as data that it has had before, so that no rollback of the release goes on without them.
+pub fn recorded(mut app: App, release: &Release, transfers: &[Transfer]) -> App {
+    let is_kept = |mount: &Mount| mount.is_named && transfers.iter().any(|transfer| transfer.volume.name == mount.volume);
+    release.specs().flat_map(mounts).filter(is_kept).for_each(|mount| app.record_earlier_data(mount));
+    app
 }

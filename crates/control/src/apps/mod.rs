@@ -238,6 +238,8 @@ pub(crate) fn jobs_with_newer_data(state: &State, rollback: &Release) -> Vec<(Jo
     for loss in data::left_behind(state, &mut app, &Intent::of(rollback)) {
         if let Some(successor) = loss.successor {
             jobs.extend([(successor, loss.mount.volume.clone()), (loss.mount.job, loss.mount.volume)]);
+        } else if app.has_earlier_data(&loss.mount) {
+            jobs.push((loss.mount.job, loss.mount.volume));
         }
     }
     jobs

@@ -260,6 +260,8 @@ fn node_step(server: &Server, op: &DataOperation, step: Step) -> VolumeStep {
     let guarded = match is_inspected(&state, op) {
         true if policy.before.is_empty() => Guarded::All,
         true => Guarded::Sqlite,
+        // A writer that its job does not show has not been stopped.
+        false if op.phase == OperationPhase::FinalCopy => Guarded::All,
         false => Guarded::Nothing,
     };
     let dump =

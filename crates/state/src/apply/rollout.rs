@@ -252,7 +252,12 @@ impl Writer<'_> {
                     && earlier.iter().any(|old| !present.iter().any(|own| own.has_volume_of(old)))
                     && self.state.claims_of_job(&key).any(|claim| new.matches(claim))
             };
-            if let Some(new) = present.iter().find(is_replaced) {
+            let app = current.app().filter(|_| self.state.cluster_version() >= floe_model::DATA_SAFETY_SINCE);
+            let app = app.map(|name| self.state.app_or_new(&key.namespace, name));
+            let is_dropped = |new: &&Mount| {
+                app.as_ref().is_some_and(|app| app.has_earlier_data(new)) && !earlier.iter().any(|old| old.has_volume_of(new))
+            };
+            if let Some(new) = present.iter().find(|new| is_replaced(new) || is_dropped(new)) {
                 return Err(format!("stable version {} would leave the data of volume {:?} behind", stable.version, new.volume));
             }
         }

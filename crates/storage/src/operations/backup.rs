@@ -55,7 +55,7 @@ pub(super) async fn run(
     let state = if step.is_preliminary { BackupState::Preliminary } else { BackupState::Complete };
     let start = SystemTime::now();
     let summary = repository.backup_volume(&path, (&labels, state), &control.progress()).await.map_err(|error| error.to_string())?;
-    if let Err(error) = check_unwritten(&path, step.guarded, start).await {
+    if let Err(error) = check_unwritten(&path, step, start).await {
         return Err(repository.disown(&labels, &summary.snapshot, error).await);
     }
     Ok(StepResult {

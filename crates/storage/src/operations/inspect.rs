@@ -1,10 +1,11 @@
-//! The `Inspect` step, and the check that no database was written during a live copy.
+//! The `Inspect` step, and the check that no database was written during a copy.
 
 use super::{VolumeOperations, blocking, files::failed};
-use crate::volumes::databases::{Engine, Written};
-use floe_api::rpc::{Guarded, Method, StepCommand, StepVolume};
-use floe_model::backup_policy::Database;
+use crate::volumes::databases::{Engine, Times, Written};
+use floe_api::rpc::{Guarded, Method, StepBackup, StepCommand, StepVolume};
+use floe_model::backup_policy::{Consistency, Database};
 use std::{
+    ops::Bound::{Excluded, Included, Unbounded},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -14,8 +15,8 @@ const IDLE_TIME: Duration = Duration::from_secs(24 * 3600);
 /// A file's time comes from a coarse clock, and some file systems round it.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(2);
 
-async fn written(path: PathBuf, guarded: Guarded, since: SystemTime) -> Result<Written, String> {
-    let mut found = blocking(move || Written::since(&path, since).map_err(failed("search", &path))).await?;
+async fn written(path: PathBuf, guarded: Guarded, times: Times) -> Result<Written, String> {
+    let mut found = blocking(move || Written::at(&path, times).map_err(failed("search", &path))).await?;
     found.databases.retain(|_, engine| guarded == Guarded::All || *engine == Engine::Sqlite);
     Ok(found)
 }
@@ -28,7 +29,8 @@ impl VolumeOperations {
         guarded: Guarded,
         presets: &[(Database, StepCommand)],
     ) -> Result<Method, String> {
-        let found = written(self.place(operation, volume).await?.path, guarded, SystemTime::now() - IDLE_TIME).await?;
+        let found =
+            written(self.place(operation, volume).await?.path, guarded, (Included(SystemTime::now() - IDLE_TIME), Unbounded)).await?;
         if found.databases.is_empty() {
             return Ok(Method::Live);
         }
@@ -42,12 +44,18 @@ impl VolumeOperations {
     }
 }
 
-/// Fails if a database was written since `start`, although `Inspect` had found none in use. The next backup's inspection finds it.
-pub(super) async fn check_unwritten(path: &Path, guarded: Guarded, start: SystemTime) -> Result<(), String> {
-    if guarded == Guarded::Nothing {
+/// Fails if a database was written during a copy that began at `start`: one that `Inspect` had not found in use, or one whose writer has
+/// not been stopped. The next backup's inspection finds the first kind.
+pub(super) async fn check_unwritten(path: &Path, step: &StepBackup, start: SystemTime) -> Result<(), String> {
+    if step.guarded == Guarded::Nothing {
         return Ok(());
     }
-    match written(path.to_owned(), guarded, start - CLOCK_TOLERANCE).await?.databases.keys().next() {
+    // Tasks write as they stop, just before the final pass. A file with a time in the future must not fail each of those.
+    let times = match step.consistency == Consistency::Stop.as_str() {
+        true => (Excluded(start), Included(SystemTime::now())),
+        false => (Included(start - CLOCK_TOLERANCE), Unbounded),
+    };
+    match written(path.to_owned(), step.guarded, times).await?.databases.keys().next() {
         Some(database) => Err(format!(
             "the database in {:?} was written while it was copied, so the copy may be damaged: run the backup again",
             Path::new(".").join(database)

@@ -10,7 +10,7 @@ use std::{
     ffi::OsStr,
     fs::{self, File},
     io::{self, Read},
-    ops::ControlFlow,
+    ops::{Bound, ControlFlow, RangeBounds},
     os::fd::{AsRawFd, OwnedFd},
     path::{Path, PathBuf},
     time::SystemTime,
@@ -82,7 +82,10 @@ pub fn has_server_files(root: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// The databases of a volume that have been written since some time.
+/// A range of times.
+pub(crate) type Times = (Bound<SystemTime>, Bound<SystemTime>);
+
+/// The databases of a volume that were last written in some range of times.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     /// By the path in the volume, which is a file for SQLite and a directory otherwise.
@@ -93,8 +96,8 @@ pub(crate) struct Written {
 
 impl Written {
     /// Searches the whole volume.
-    pub(crate) fn since(root: &Path, since: SystemTime) -> io::Result<Self> {
-        let mut search = Search { since, engines: BTreeMap::new(), current: None, found: Self::default() };
+    pub(crate) fn at(root: &Path, times: Times) -> io::Result<Self> {
+        let mut search = Search { times, engines: BTreeMap::new(), current: None, found: Self::default() };
         if !root.is_dir() {
             return Ok(search.found);
         }
@@ -126,7 +129,7 @@ impl Written {
 }
 
 struct Search {
-    since: SystemTime,
+    times: Times,
     /// The directories of databases so far. The walk visits all entries of a directory together, and before those of its subdirectories.
     engines: BTreeMap<PathBuf, Engine>,
     /// The directory that the walk is in, and the database that it belongs to.
@@ -139,7 +142,7 @@ impl Search {
         if !entry.metadata.is_file() || entry.dir.iter().any(is_staging) {
             return Ok(());
         }
-        let is_written = entry.metadata.modified()? >= self.since;
+        let is_written = self.times.contains(&entry.metadata.modified()?);
         if let Some((path, engine)) = self.database_of(entry) {
             self.found.databases.extend(is_written.then_some((path, engine)));
             return Ok(());
@@ -227,7 +230,8 @@ mod tests {
             ("pg/PG_VERSION pg/pg_wal/1 old/PG_VERSION old/pg_wal/1", "pg", None),
             ("db/ibdata1 db/mysql/user.frm", "db", Some(Mariadb)),
         ] {
-            let found = Written::since(volume(files).path(), SystemTime::now() - Duration::from_secs(60)).unwrap();
+            let found = Written::at(volume(files).path(), (Bound::Included(SystemTime::now() - Duration::from_secs(60)), Bound::Unbounded))
+                .unwrap();
             assert_eq!(found.databases.keys().map(|path| path.to_str().unwrap()).collect::<Vec<_>>().join(" "), written, "{files}");
             let fitting = [Postgres, Mariadb, Sqlite].into_iter().find(|preset| !written.is_empty() && found.fits(*preset));
             assert_eq!(fitting, preset, "{files}");

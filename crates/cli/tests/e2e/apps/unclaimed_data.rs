@@ -198,3 +198,23 @@ fn an_upgrade_stops_a_database_that_is_its_own_writer() {
         assert_has_acknowledged(&log, &fs::read_to_string(cluster.agent.data().join("named_volumes/diary/two/rows")).unwrap());
     });
 }
+
+#[test]
+fn a_failed_release_keeps_the_volume_that_has_the_images_files() {
+    world(|world| {
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
+        let deploy = |script: &str, line: &str| {
+            let app = format!(r#"name = "wiki"; image = "{image}"; workers.edit = "{script}"; {line}"#);
+            let tuning =
+                r#"job.edit = { update.min_healthy_time = "1s"; group.edit.restart = { attempts = 2; delay = "1s"; mode = "fail"; }; };"#;
+            let file = world.file("wiki.nix", format!("{{ app = {{ {app} }}; {tuning} }}"));
+            cluster.sh(&wiki, &format!("floe deploy {}", file.display()))
+        };
+        deploy("echo page >>/pages/rows; sleep 1000", "").ok();
+        assert_eq!(deploy("false", "volumes.pages = \"/pages\";").code, Some(2));
+        let job = cluster.agent.api().get("/v1/job/edit?namespace=wiki");
+        assert_eq!(job["TaskGroups"][0]["Tasks"][0]["Config"]["mount"][0]["source"], "pages", "{job}");
+        cluster.sh(&wiki, "floe rollback -yes wiki").fails(1, &["-leave pages"]);
+    });
+}

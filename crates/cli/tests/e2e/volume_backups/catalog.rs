@@ -119,11 +119,12 @@ fn backups_that_will_not_happen_are_warned_about() {
         warns("job run -detach saved.json", [true, false]);
         let status = floe(world, &agent, "volume status -json data").json();
         assert_eq!((text(&status["Schedule"]), text(&status["NextBackupTime"])), ("@daily", "0001-01-01T00:00:00Z"));
-        warns("job plan manual.json", [true, true]);
-        warns("job revert -detach db 0", [false, true]);
+        warns("job plan manual.json", [false, true]);
+        // Without a block, the default policy goes on.
+        warns("job revert -detach db 0", [false, false]);
         warns("job revert -detach db 1", [true, false]);
-        warns("deploy -detach plain.json", [false, true]);
-        for (job, warning) in [(&saved, unsaved), (&plain, ended)] {
+        warns("deploy -detach manual.json", [false, true]);
+        for (job, warning) in [(&saved, unsaved), (&manual, ended)] {
             assert_contains(text(&agent.api().put("/v1/jobs", &json!({ "Job": job.json() }))["Warnings"]), &[warning]);
         }
     });

@@ -158,7 +158,7 @@ impl Upgrade<'_> {
         let node = capable_node(state, old, true).map_err(PlanError::Invalid)?;
         let mut backup = backup_of(old, self.source.policy.as_ref().filter(|block| block.job.namespace == deploy.namespace));
         // A database that is its own writer is stopped with the app, and its files are copied as they are.
-        let server = Some(&self.group.name).filter(|_| !is_own_writer(self.group));
+        let server = (!is_own_writer(self.group)).then_some(&self.group.name);
         if server.is_none() {
             backup.consistency = Consistency::Stop;
         }

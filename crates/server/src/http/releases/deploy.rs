@@ -15,7 +15,10 @@ use axum::http::StatusCode;
 use floe_admission::{Operation, migration};
 use floe_api::releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse};
 use floe_control::{
-    apps::{Intent, Review, identify, image_files::placed},
+    apps::{
+        Intent, Review, identify,
+        image_files::{placed, recorded},
+    },
     releases::{self, Deploy, placement},
 };
 use floe_model::{
@@ -70,7 +73,10 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
         }
         match admitted.not_retried(state, &new) {
             Some(last) => Ok((shown(last), None)),
-            None => begin(ctx, state, new, admitted.review(ctx, state, None)?.app, &admitted.request.person),
+            None => {
+                let app = recorded(admitted.review(ctx, state, None)?.app, &new, &transfers);
+                begin(ctx, state, new, app, &admitted.request.person)
+            }
         }
     })
     .await

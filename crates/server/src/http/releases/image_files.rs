@@ -80,10 +80,10 @@ pub(super) async fn copy(ctx: &Ctx, state: &State, transfers: &[Transfer]) -> Re
         let node = state.node(&volume.node_id).ok_or_else(|| failed("its node is gone"))?;
         let mut wanted = files.clone();
         wanted.kept_in.clone_from(&volume.name);
-        match timeout(CALL_TIMEOUT, ctx.agent.call_node(node, AskVolume::KeepImageFiles(Box::new(wanted)))).await {
-            Ok(Ok(VolumeAnswer::Refused(reason)) | Err(reason)) => return Err(failed(&reason)),
-            // The node may have begun without responding.
-            Ok(Ok(_)) | Err(_) => {}
+        let answer = timeout(CALL_TIMEOUT, ctx.agent.call_node(node, AskVolume::KeepImageFiles(Box::new(wanted)))).await;
+        // A timeout is no failure: the node may have begun without responding.
+        if let Ok(Ok(VolumeAnswer::Refused(reason)) | Err(reason)) = answer {
+            return Err(failed(&reason));
         }
         let is_copied = |found: &ImageFiles| (&found.task, &found.path, &found.kept_in) == (&files.task, &files.path, &volume.name);
         let started = Instant::now();

@@ -23,7 +23,10 @@ use floe_api::{
     releases::{ReleaseResponse, RepeatRequest},
 };
 use floe_control::{
-    apps::{self, Consent, Intent, Review, image_files::placed},
+    apps::{
+        self, Consent, Intent, Review,
+        image_files::{placed, recorded},
+    },
     releases,
 };
 use floe_model::{
@@ -208,7 +211,9 @@ async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Resu
     }
     image_files::copy(ctx, &state, &transfers).await?;
     commit(ctx, warnings, |state| {
-        decide(state).and_then(|(new, reviewed)| begin(ctx, state, placed(new, &transfers), reviewed.app, &request.person))
+        let (new, reviewed) = decide(state)?;
+        let app = recorded(reviewed.app, &new, &transfers);
+        begin(ctx, state, placed(new, &transfers), app, &request.person)
     })
     .await
 }
