@@ -133,8 +133,10 @@ let
           major = builtins.elemAt found 2;
           stated = toString postgres.version;
         in
-        errorIf (found != null && major != stated) [ "postgres" "package" ]
-          "the package has PostgreSQL ${major}, but version is ${stated}: use pkgs.postgresql_${stated}";
+        errorIf (found != null && major != stated) [
+          "postgres"
+          "package"
+        ] "the package has PostgreSQL ${major}, but version is ${stated}: use pkgs.postgresql_${stated}";
       ofServer =
         key:
         let

@@ -129,6 +129,7 @@ pub enum VolumeStep {
 
 /// The databases that a live backup must not copy while they are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Guarded {
     /// None.
     #[default]
@@ -141,6 +142,7 @@ pub enum Guarded {
 
 /// How a volume can be saved, as `Inspect` has found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Method {
     /// By a live copy, because no database is in use.
     #[default]
