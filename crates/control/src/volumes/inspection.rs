@@ -2,7 +2,7 @@
 
 use super::presets;
 use floe_model::{
-    AllocId, Allocation, DATA_SAFETY_SINCE,
+    AllocClientStatus, AllocId, Allocation, DATA_SAFETY_SINCE,
     alloc::TaskPhase,
     app::mount_targets,
     backup_policy::{BackupPolicy, Consistency, Database, INSPECTION_ATTRIBUTE},
@@ -82,7 +82,11 @@ fn interrupted_batch(state: &State, operation: &DataOperation) -> Option<String>
     let key = operation.volume.key();
     let is_batch =
         |alloc: &Allocation| alloc.job.as_ref().is_some_and(|job| job.job_type.is_batch() && job.namespace == operation.volume.namespace);
-    let batch = state.running_users(&key).find(|alloc| is_batch(alloc)).map(|alloc| alloc.name.clone());
+    // A run that waits for the database's single writer has nothing to repeat, and would never end.
+    let batch = state
+        .running_users(&key)
+        .find(|alloc| is_batch(alloc) && alloc.client_status == AllocClientStatus::Running)
+        .map(|alloc| alloc.name.clone());
     batch.or_else(|| crate::apps::migrations::is_migrating(state, &operation.volume).then(|| "a migration".to_owned()))
 }
 
