@@ -40,6 +40,12 @@ use std::collections::{BTreeMap, BTreeSet};
 static PLACEMENT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
+    // A caller that is interrupted while a node copies an image's files would leave them in a volume that no job claims.
+    let ctx = ctx.clone();
+    crate::http::volumes::run_detached(async move { admit_and_commit(&ctx).await }).await
+}
+
+async fn admit_and_commit(ctx: &Ctx) -> Result<Reply, Failure> {
     let state = linearizable(ctx.server()?).await?;
     let admitted = admit(ctx, &state, Operation::Register, read(ctx, &state, decode(ctx)?)?)?;
     let yields = ctx.query.flag("yield").map_err(Failure::bad)?;
