@@ -13,7 +13,7 @@ use crate::{
     output::{self, Progress, View},
 };
 use anyhow::Context;
-use floe_api::{ApiClient, ApiError, route::endpoint};
+use floe_api::{ApiClient, ApiError, releases::RepeatRequest, route::endpoint};
 use floe_model::{
     EvalStatus, JobId,
     behaviour::Behaviour,
@@ -143,7 +143,9 @@ async fn outage(client: &ApiClient, release: &Release) -> Option<String> {
         return None;
     }
     let can_go_back = !is_successful && app.rollback_target != 0 && app.release == release.number && release.restores == 0;
-    let repair = if can_go_back {
+    // The servers refuse a rollback that would run without the app's data.
+    let dry_run = RepeatRequest { dry_run: true, ..RepeatRequest::default() };
+    let repair = if can_go_back && client.call(endpoint::RollBack(release.app.clone()), &[], &dry_run).await.is_ok() {
         format!("Bring back release {} with: {}", app.rollback_target, hint(client, "rollback", release))
     } else {
         format!("Deploy a corrected version. For the cause, run: {}", hint(client, "app status", release))
