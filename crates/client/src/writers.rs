@@ -40,14 +40,16 @@ struct Entry {
     volumes: Vec<Written>,
     is_holder: bool,
     is_stopping: bool,
-    /// Whether its tasks have been allowed to start. Holders that exclude each other do not both have this for long.
-    has_turn: bool,
+    /// Its place among the allocations whose tasks were allowed to start; 0 if a previous agent has started them.
+    turn: Option<u64>,
 }
 
 struct Written {
     writer: Writer,
     /// `None` if the node does not offer the volume at present.
     path: Option<PathBuf>,
+    /// Whether a job that shows that it runs a server has written it meanwhile.
+    was_served: bool,
 }
 
 impl Written {
@@ -90,8 +92,21 @@ fn attribute_server_files(all: &mut BTreeMap<AllocId, Entry>) {
     let servers = all.values().flat_map(|entry| &entry.volumes).filter(|volume| volume.writer.is_server());
     let served: BTreeSet<PathBuf> = servers.filter_map(|volume| volume.path.clone()).collect();
     for volume in all.values_mut().flat_map(|entry| &mut entry.volumes) {
-        volume.writer.has_server_files &= !volume.path.as_ref().is_some_and(|path| served.contains(path));
+        let is_served = volume.path.as_ref().is_some_and(|path| served.contains(path));
+        volume.writer.has_server_files &= !is_served;
+        volume.was_served |= is_served;
     }
+}
+
+/// Why the allocation's running tasks must end: it has joined another writer on an empty volume, and a server has since created its files.
+///
+/// The files of a known server are no reason, although that server is stopped. Nor does an upgrade of the agent end a task.
+fn reason_to_yield(all: &BTreeMap<AllocId, Entry>, id: &AllocId) -> Option<String> {
+    let own = all.get(id)?;
+    let is_earlier = |other: &Entry| other.turn.is_some_and(|theirs| own.turn.is_none_or(|own| theirs < own));
+    let is_rival = |other: &Entry| own.contended(other).any(|(own, theirs)| !own.was_served && own.writer.excludes(&theirs.writer));
+    let (other, entry) = all.iter().find(|(other, entry)| *other != id && is_earlier(entry) && is_rival(entry))?;
+    own.wait_reason(other, entry)
 }
 
 impl Writers {
@@ -102,10 +117,11 @@ impl Writers {
     /// Adds an allocation that has yet to acquire its volumes.
     pub(crate) fn add(&self, host: &Host, alloc: &Allocation) {
         let written = Writer::of_alloc(alloc, None).into_iter();
-        let volumes: Vec<_> = written.map(|writer| Written { path: path_of(host, alloc, &writer.volume), writer }).collect();
+        let volumes: Vec<_> =
+            written.map(|writer| Written { path: path_of(host, alloc, &writer.volume), writer, was_served: false }).collect();
         if !volumes.is_empty() {
             let (namespace, name) = (alloc.namespace.clone(), alloc.name.clone());
-            let entry = Entry { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal(), has_turn: false };
+            let entry = Entry { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal(), turn: None };
             self.change(|all| drop(all.insert(alloc.id.clone(), entry)));
         }
     }
@@ -163,9 +179,10 @@ impl Writers {
         self.all.send_if_modified(|all| {
             let Some(own) = all.get(id) else { return false };
             let excludes = |other: &Entry| own.contended(other).any(|(own, theirs)| own.writer.excludes(&theirs.writer));
-            let first = all.iter().find(|(other, entry)| *other != id && entry.has_turn && excludes(entry));
+            let first = all.iter().find(|(other, entry)| *other != id && entry.turn.is_some() && excludes(entry));
             reason = first.and_then(|(other, entry)| own.wait_reason(other, entry));
-            all.entry(id.clone()).and_modify(|own| own.has_turn = reason.is_none());
+            let next = all.values().filter_map(|entry| entry.turn).max().unwrap_or(0) + 1;
+            all.entry(id.clone()).and_modify(|own| own.turn = reason.is_none().then(|| own.turn.unwrap_or(next)));
             false
         });
         reason
@@ -173,13 +190,23 @@ impl Writers {
 
     /// Records that a task of the allocation runs, as one does that a previous agent has started.
     pub(crate) fn mark_running(&self, id: &AllocId) {
-        self.all.send_if_modified(|all| all.get_mut(id).is_some_and(|entry| !std::mem::replace(&mut entry.has_turn, true)));
+        self.all.send_if_modified(|all| {
+            all.entry(id.clone()).and_modify(|own| own.turn = own.turn.or(Some(0)));
+            false
+        });
+    }
+
+    /// Waits until the allocation's tasks are a second writer of a database, and returns why their next start will wait.
+    pub(crate) async fn wait_until_second(&self, id: &AllocId) -> Option<String> {
+        let mut changes = self.all.subscribe();
+        let all = changes.wait_for(|all| reason_to_yield(all, id).is_some()).await.ok()?;
+        reason_to_yield(&all, id)
     }
 
     /// Repeats the search while a task runs, so that the servers know of a new database before its first update.
-    pub(crate) async fn watch_files(self, id: AllocId) {
+    pub(crate) async fn watch_files(&self, id: &AllocId) {
         for attempt in 0.. {
-            match self.search(&id).await {
+            match self.search(id).await {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => tracing::warn!(alloc = %id, error, "failed to search a volume"),

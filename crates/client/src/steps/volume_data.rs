@@ -69,11 +69,32 @@ impl Step for VolumeData {
     }
 
     /// A new named volume exists only now, and the task of an older agent has not passed the check.
-    fn supervise(&self, alloc: &Arc<Allocation>, _: &str, _: &Arc<TaskProcess>, _: &mpsc::Sender<Event>) -> Option<Hook<'static>> {
+    fn supervise(
+        &self,
+        alloc: &Arc<Allocation>,
+        task: &str,
+        process: &Arc<TaskProcess>,
+        events: &mpsc::Sender<Event>,
+    ) -> Option<Hook<'static>> {
         let uses = uses(alloc);
         self.writers.mark_running(&alloc.id);
         uses.iter().for_each(|used| self.ledger.note(used));
-        uses.iter().any(|used| used.writer.is_some()).then(|| Box::pin(self.writers.clone().watch_files(alloc.id.clone())) as Hook<'static>)
+        let (writers, id, task, process, events) =
+            (self.writers.clone(), alloc.id.clone(), task.to_owned(), process.clone(), events.clone());
+        let guard = async move {
+            let end_if_second = async {
+                let Some(reason) = writers.wait_until_second(&id).await else { return };
+                // A server that shuts down in order writes a checkpoint, and removes the other's lock file.
+                process.kill_all();
+                send(
+                    &events,
+                    Event::SetupMessage(format!("Killed task {task:?}, because a database has appeared in its volume. {reason}")),
+                )
+                .await;
+            };
+            tokio::join!(writers.watch_files(&id), end_if_second);
+        };
+        uses.iter().any(|used| used.writer.is_some()).then(|| Box::pin(guard) as Hook<'static>)
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn observe(state: &State, release: &Release, own: &ReleaseJob, now: T
         (None, Some(job)) if job.stop && own.spec.as_ref().is_some_and(|spec| !spec.stop) => (Failed, "it was stopped".to_owned()),
         (None, Some(job)) if job.stop || job.is_template() => (Complete, String::new()),
         (None, Some(job)) => {
-            let submitted = Submitted { state, job, own, now };
+            let submitted = Submitted { state, job, own, now, release_index: release.create_index };
             if own.is_migration() { submitted.migration(&mut steps) } else { submitted.rollout(&mut steps) }
         }
     };
@@ -96,6 +96,7 @@ struct Submitted<'a> {
     job: &'a Job,
     own: &'a ReleaseJob,
     now: Timestamp,
+    release_index: u64,
 }
 
 impl Submitted<'_> {
@@ -138,7 +139,7 @@ impl Submitted<'_> {
         let (key, version) = (self.job.key(), (self.job.create_index, self.job.version));
         let deployment = self.state.latest_deployment(&key).filter(|d| (d.job_create_index, d.job_version) == version);
         let active = deployment.filter(|deployment| deployment.is_active());
-        let two_writers = || floe_scheduler::volumes::late_refusal(self.state, self.job);
+        let two_writers = || floe_scheduler::volumes::late_refusal(self.state, self.job, self.release_index);
         if let Some(reason) = active.and_then(|_| two_writers().or_else(|| self.crash_loop())) {
             // A job's first deployment goes on trying: there is no earlier version to protect, and the cause may pass.
             if self.state.job_versions(&key).iter().any(|version| version.stable) {

@@ -5,6 +5,7 @@ use crate::{Finding, Kind, finding::Object, text::job_command};
 use floe_control::releases::placement;
 use floe_model::{
     Job,
+    alloc::TaskPhase,
     behaviour::Behaviour,
     data_volume::{DataVolume, Mobility},
     host_volume::VolumeClaim,
@@ -24,7 +25,7 @@ pub(super) fn check(state: &State) -> Vec<Finding> {
     let backed_up = state.jobs_that_write_volumes().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some()));
     let bypassed = backed_up.filter(|job| is_checked(job)).filter_map(|job| check_job(state, job));
     let mut found: Vec<_> = bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect();
-    found.extend(state.jobs_that_write_volumes().filter_map(|job| two_writers(state, job)));
+    found.extend(two_writers(state));
     for finding in split_between_jobs(state) {
         if found.iter().all(|other| other.problem.id != finding.problem.id) {
             found.push(finding);
@@ -33,27 +34,32 @@ pub(super) fn check(state: &State) -> Vec<Finding> {
     found
 }
 
-/// Two instances that run on one database's files. They have started on an empty volume, or under an earlier floe version.
-fn two_writers(state: &State, job: &Job) -> Option<Finding> {
-    let key = job.key();
-    let mut by_node = BTreeMap::<_, Vec<_>>::new();
-    state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()).for_each(|alloc| by_node.entry(&alloc.node_id).or_default().push(alloc));
-    let (volume, node) = by_node.into_iter().filter(|(_, allocs)| allocs.len() > 1).find_map(|(node, allocs)| {
-        let node = state.node(node)?;
-        let running = allocs.into_iter().filter(|alloc| alloc.up_since().is_some());
-        let writers: Vec<_> = running.flat_map(|alloc| Writer::of_alloc(alloc, Some(node))).filter(Writer::has_database).collect();
-        let has_rival = |(position, own): &(usize, &Writer)| {
-            !own.volume.name.contains("${")
-                && writers.iter().skip(position + 1).any(|other| other.volume == own.volume && own.excludes(other))
-        };
-        writers.iter().enumerate().find(has_rival).map(|(_, own)| (own.volume.clone(), node))
-    })?;
-    let summary = format!("Two instances of job {:?} write the database in {volume}", job.id);
-    let finding = Finding::new(Object::job(job), Kind::TwoWriters, Severity::Critical, &summary)
-        .cause(format!("Both run on node {}. Two servers on one directory destroy the data.", node.name));
-    Some(
-        finding.next("Set the count to 1. Then check the database, and restore a backup if it is damaged.", job_command("job status", job)),
-    )
+/// The jobs whose tasks run on a database's files beside another writer. An earlier agent has started both.
+fn two_writers(state: &State) -> Vec<Finding> {
+    let mut by_volume = BTreeMap::<_, Vec<(&Job, Writer)>>::new();
+    for job in state.jobs_that_write_volumes() {
+        for alloc in state.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal()) {
+            let Some(node) = state.node(&alloc.node_id) else { continue };
+            let runs = || alloc.task_states.unpack().values().any(|task| task.state == TaskPhase::Running);
+            let databases = Writer::of_alloc(alloc, Some(node)).into_iter().filter(Writer::has_database);
+            for writer in databases.filter(|writer| !writer.volume.name.contains("${") && runs()) {
+                by_volume.entry((&job.namespace, &node.id, &node.name, writer.volume.to_string())).or_default().push((job, writer));
+            }
+        }
+    }
+    let mut found = BTreeMap::new();
+    for ((_, _, node, volume), writers) in &by_volume {
+        for (position, (job, own)) in writers.iter().enumerate() {
+            let Some((other, _)) = writers.iter().take(position).find(|(_, other)| own.excludes(other)) else { continue };
+            let summary = format!("Job {:?} is a second writer of the database in {volume}", job.id);
+            let cause =
+                format!("An instance of job {:?} writes it too, on node {node}. Two servers on one directory destroy the data.", other.id);
+            let next = "Stop one of them. Then check the database, and restore a backup if it is damaged.";
+            let finding = Finding::new(Object::job(job), Kind::TwoWriters, Severity::Critical, &summary).cause(cause);
+            found.insert(job.key(), finding.next(next, job_command("job status", job)));
+        }
+    }
+    found.into_values().collect()
 }
 
 /// The jobs of an app that declare one shared volume, and have separate copies of it.

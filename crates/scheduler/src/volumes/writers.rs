@@ -5,7 +5,7 @@ use crate::{
     rules::{DistinctHosts, distinct_hosts},
 };
 use floe_model::{
-    Allocation, Job, JobType, Node, NodeId, TaskGroup,
+    AllocClientStatus, Allocation, Job, JobType, Node, NodeId, TaskGroup,
     container::compose::is_compose,
     data_volume::{DataVolume, is_local},
     host_volume::AccessMode,
@@ -33,12 +33,36 @@ pub fn is_single_writer(view: &State, alloc: &Allocation) -> bool {
 }
 
 /// Why a stored job cannot run as it is declared, now that a node has found a server's files in one of its volumes.
-pub fn late_refusal(view: &State, job: &Job) -> Option<String> {
+///
+/// Only allocations since the index `since` count against another job's, because a release that removes a mount replaces its jobs in turn.
+pub fn late_refusal(view: &State, job: &Job, since: u64) -> Option<String> {
     let key = job.key();
     let is_reported = |alloc: &Allocation| !alloc.is_terminal() && writers_of(view, alloc).iter().any(|writer| writer.has_server_files);
     let has_files = |group: &&TaskGroup| view.allocs_of_job(&key).any(|alloc| alloc.task_group == group.name && is_reported(alloc));
     let groups = job.task_groups.iter().filter(|group| group.count() > 1 && !DataVolume::written(group, "").is_empty());
-    groups.filter(has_files).flat_map(|group| written(view, job, group)).find_map(|own| own.refusal(job))
+    let is_new = |alloc: &Allocation| alloc.create_index > since && alloc.namespace == job.namespace && is_reported(alloc);
+    let beside_other = |own: &Allocation| {
+        let others =
+            view.jobs_that_write_volumes().filter(|other| other.id != job.id && !other.job_type.is_batch()).map(|other| other.key());
+        let keys: Vec<_> = others.collect();
+        let mut others = keys.iter().flat_map(|key| view.allocs_of_job(key)).filter(|other| other.node_id == own.node_id && is_new(other));
+        others.find_map(|other| {
+            let theirs = writers_of(view, other);
+            let is_rival = |writer: &Writer| theirs.iter().any(|other| other.volume == writer.volume && writer.excludes(other));
+            writers_of(view, own).into_iter().find(is_rival).map(|writer| beside_service(&own.task_group, &writer.volume, other))
+        })
+    };
+    let within_group = groups.filter(has_files).flat_map(|group| written(view, job, group)).find_map(|own| own.refusal(job));
+    within_group.or_else(|| view.allocs_of_job(&key).filter(|own| is_new(own)).find_map(|own| beside_other(own)))
+}
+
+fn beside_service(group: &str, volume: &DataVolume, other: &Allocation) -> String {
+    format!(
+        "group {group:?}: it would write {volume} beside job {:?}, but that holds a database, which a second server would destroy: remove \
+         the mount or make it read-only in all but the server's job (short form: job.NAME.group.NAME.task.NAME.config.mount = null;), and \
+         reach the database over the network",
+        other.job_id
+    )
 }
 
 fn writers_of(view: &State, alloc: &Allocation) -> Vec<Writer> {
@@ -58,7 +82,7 @@ pub fn second_writers(view: &State, job: &Job) -> Result<Vec<String>, String> {
     let is_other = |other: &Job| other.namespace != job.namespace || (other.id != job.id && other.parent_id != job.id.as_str());
     let keys: Vec<_> = view.jobs_that_write_volumes().filter(|other| is_other(other)).map(|other| other.key()).collect();
     let others: Vec<_> = keys.iter().flat_map(|key| view.allocs_of_job(key)).filter(|alloc| !alloc.is_terminal()).collect();
-    if let Some(refusal) = all.iter().find_map(|own| others.iter().find_map(|other| own.batch_refusal(view, job, other))) {
+    if let Some(refusal) = all.iter().find_map(|own| others.iter().find_map(|other| own.waiting_refusal(view, job, other))) {
         return Err(refusal);
     }
     let mut lines = BTreeSet::new();
@@ -141,20 +165,24 @@ impl Written<'_> {
         Some(format!("group {:?}: {writers} would write {}, but it {cause}: {remedy}", group.name, writer.volume))
     }
 
-    /// Why a batch job would wait for good: a service keeps the database that it wants to write. A migration would hold up its release.
-    fn batch_refusal(&self, view: &State, job: &Job, other: &Allocation) -> Option<String> {
-        let is_service = other.job.as_ref().is_some_and(|job| !job.job_type.is_batch());
-        if !job.job_type.is_batch() || !is_service || other.namespace != job.namespace {
+    /// Why the job would wait for good: a service keeps the database that it wants to write. A migration would hold up its release, and a
+    /// new worker would take the volume at the site's next update. A service that has not declared a shared volume may be meant to take over.
+    fn waiting_refusal(&self, view: &State, job: &Job, other: &Allocation) -> Option<String> {
+        let stays = view.job(&other.job_key()).is_some_and(|job| !job.job_type.is_batch() && !job.stop);
+        if !stays || other.namespace != job.namespace {
             return None;
         }
         let writer = writers_of(view, other).into_iter().find(|writer| writer.volume == self.writer.volume)?;
-        (writer.has_database() && self.writer.excludes(&writer) && self.may_meet(&other.node_id, &writer)).then(|| {
-            format!(
-                "group {:?}: it would write {} beside job {:?}, but that holds a database, which a second server would destroy: remove the \
-                 mount or make it read-only, and reach the database over the network",
-                self.group.name, writer.volume, other.job_id
-            )
-        })
+        let key = job.key();
+        let joins = || {
+            let mut own = view.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal()).flat_map(|alloc| writers_of(view, alloc));
+            other.client_status == AllocClientStatus::Running
+                && writer.has_server_files
+                && self.writer.mode == AccessMode::MultiWriter
+                && own.all(|own| own.volume != writer.volume)
+        };
+        let is_refused = writer.has_database() && self.writer.excludes(&writer) && (job.job_type.is_batch() || joins());
+        (is_refused && self.may_meet(&other.node_id, &writer)).then(|| beside_service(&self.group.name, &writer.volume, other))
     }
 
     fn within_group(&self, job: &Job) -> Vec<String> {

@@ -212,9 +212,28 @@ fn a_failed_release_keeps_the_volume_that_has_the_images_files() {
             cluster.sh(&wiki, &format!("floe deploy {}", file.display()))
         };
         deploy("echo page >>/pages/rows; sleep 1000", "").ok();
-        assert_eq!(deploy("false", "volumes.pages = \"/pages\";").code, Some(2));
+        let failed = deploy("false", "volumes.pages = \"/pages\";");
+        assert_eq!((failed.code, [failed.stdout, failed.stderr].concat().contains("Bring back")), (Some(2), false));
         let job = cluster.agent.api().get("/v1/job/edit?namespace=wiki");
         assert_eq!(job["TaskGroups"][0]["Tasks"][0]["Config"]["mount"][0]["source"], "pages", "{job}");
         cluster.sh(&wiki, "floe rollback -yes wiki").fails(1, &["-leave pages"]);
+    });
+}
+
+#[test]
+fn programs_with_one_image_do_not_share_a_database_that_it_creates() {
+    world(|world| {
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
+        let deploy = |lines: &str| {
+            let server = "mkdir -p /pages/pg/pg_wal; echo 17 >/pages/pg/PG_VERSION; sleep 1000";
+            let app = format!(r#"name = "wiki"; image = "{image}"; volumes.pages = "/pages"; workers.store = "sleep 1; {server}";"#);
+            let file = world.file("wiki.nix", format!("{{ app = {{ {app} {lines} }}; }}"));
+            cluster.sh(&wiki, &format!("floe deploy {}", file.display()))
+        };
+        let first = deploy(r#"workers.mail = "sleep 1000";"#);
+        assert_eq!(first.code, Some(2));
+        assert_contains(&[first.stdout, first.stderr].concat(), &["holds a database", "config.mount = null"]);
+        deploy(r#"workers.mail = "sleep 1000"; workers.new = "sleep 1000";"#).fails(1, &["app.workers.new", "holds a database"]);
     });
 }

@@ -66,19 +66,35 @@ fn the_node_holds_back_a_second_writer_that_no_server_has_refused() {
 }
 
 #[test]
-fn of_two_instances_that_began_on_an_empty_volume_only_one_starts_again() {
+fn of_two_instances_that_began_on_an_empty_volume_only_one_runs_on() {
     world(|world| {
-        let (api, job) = (node(world).api(), site("db").copies(2));
+        let (api, job) = (node(world).api(), site("db").copies(2).restarts(2, 100));
         api.submit(&job);
         let starts = || fs::read_to_string(world.dir().join("data/log")).unwrap_or_default().matches("start").count();
         eventually("both have started", || (starts() == 2).then_some(()));
         create_server_files(world);
-        super::wait_problem(&api, "two-writers", "write the database in host volume");
+        api.wait("one task is killed and waits", "/v1/job/db/allocations", |all| {
+            all.to_string().contains("a database has appeared").then_some(())
+        });
         floe_job(world, &["run", "-detach"], &writer("import").kind("batch")).fails(1, &["beside job \"db\"", "read-only"]);
+        api.wait("its restart waits", "/v1/job/db/allocations", |all| all.to_string().contains(&format!("\"{SINGLE}")).then_some(()));
+        // The killed task had no time to log its end.
+        assert_eq!(log(world), "start\nstart\n");
+    });
+}
 
-        let second = crate::api::id(&api.allocs(&job)[1]);
-        world.floe(&["alloc", "restart", &second]).ok();
-        api.wait_alloc(&second, "its task waits", |alloc| alloc["TaskStates"].to_string().contains(SINGLE));
-        assert_eq!(starts(), 2);
+#[test]
+fn two_instances_that_an_earlier_agent_has_started_are_a_problem() {
+    world(|world| {
+        let agent = node(world);
+        let api = agent.api();
+        api.submit(&site("db").copies(2));
+        eventually("both have started", || (fs::read_to_string(world.dir().join("data/log")).ok()? == "start\nstart\n").then_some(()));
+        api.wait("both run", "/v1/job/db/allocations", |all| all.as_array()?.iter().all(|a| a["ClientStatus"] == "running").then_some(()));
+        agent.kill();
+        create_server_files(world);
+        agent.start();
+        super::wait_problem(&api, "two-writers", "second writer of the database in host volume");
+        assert_eq!(log(world), "start\nstart\n");
     });
 }
