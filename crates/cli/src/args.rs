@@ -473,7 +473,7 @@ pub(crate) struct ReplaceNodeArgs {
     /// Start the jobs of named volumes that have no backup, without their data
     #[arg(long)]
     pub(crate) start_empty: bool,
-    /// Delete a stale copy on the new node even if it may have writes that the backup lacks
+    /// Restore the backup although a stale copy may have later writes, and delete such a copy on the new node
     #[arg(long)]
     pub(crate) overwrite_copies: bool,
     /// Go on although the node still responds to visitors, whose writes there are lost

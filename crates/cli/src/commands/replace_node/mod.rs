@@ -39,7 +39,9 @@ struct Loss {
     volumes: Vec<VolumeOverview>,
     /// The copies that earlier moves have left, on any node.
     stale_copies: Vec<VolumeOverview>,
-    /// The jobs that use those, name the node, or ran on it.
+    /// The nodes that are up.
+    live_nodes: BTreeSet<NodeId>,
+    /// The jobs that use its volumes, name the node, or ran on it.
     jobs: Vec<Job>,
 }
 
@@ -76,7 +78,9 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
         || (!is_confirmed && !names.is_empty() && confirm(&format!("Start these without their data, which has no backup: {names}?"))?);
     if !plan.stale_copies.is_empty() {
         plan.delete_stale_copies(client).await?;
-        plan = Plan::of(client, &loss, &target, false).await?;
+        let deleted: Vec<VolumeOverview> = plan.stale_copies.into_iter().cloned().collect();
+        loss.stale_copies.retain(|copy| !deleted.contains(copy));
+        plan = Plan::of(client, &loss, &target, args.overwrite_copies).await?;
     }
     let Plan { restores, mut unsaved, without_backup, misfits, .. } = plan;
     fence(client, loss.id.as_str()).await.context("fence the node")?;
@@ -183,7 +187,8 @@ impl Loss {
                 jobs.push(job);
             }
         }
-        Ok(Self { id, name, volumes, stale_copies, jobs })
+        let live_nodes = nodes.into_iter().filter(|node| !node.status.is_unreachable()).map(|node| node.id).collect();
+        Ok(Self { id, name, volumes, stale_copies, live_nodes, jobs })
     }
 }
 

@@ -6,7 +6,7 @@ use anyhow::Context;
 use floe_api::{
     ApiClient, ApiError,
     route::endpoint,
-    types::{VolumeOverview, VolumePurgeRequest, VolumeRestoreRequest, VolumeSelector},
+    types::{VolumeBackup, VolumeOverview, VolumePurgeRequest, VolumeRestoreRequest, VolumeSelector},
 };
 use floe_model::{Job, Node, data_volume::DataVolume, volume_operation::VolumeKind};
 use std::collections::BTreeSet;
@@ -43,6 +43,16 @@ impl<'a> Plan<'a> {
                 continue;
             }
             let at = if lost.archive.as_ref().is_some_and(|archive| !archive.from.is_never()) { "latest" } else { "" }.to_owned();
+            if at.is_empty()
+                && !overwrites_copies
+                && let Some(copy) = newer_copy_elsewhere(&client, loss, lost, target).await.with_context(failure)?
+            {
+                let reason = newer_copy_advice(copy, "goes on without it");
+                plan.misfits.push(lost);
+                plan.unsaved.push(format!("{namespace}/{}: {reason}", volume.name));
+                rows.push(row![namespace, volume.name, users, format!("NOT RESTORED: {reason}")]);
+                continue;
+            }
             let request = VolumeRestoreRequest {
                 volume: selector(lost),
                 target_node: target.id.to_string(),
@@ -98,30 +108,14 @@ impl<'a> Plan<'a> {
         mut reason: String,
     ) -> Result<String, ApiError> {
         let VolumeOverview { namespace, volume, jobs, .. } = lost;
-        let query = [("name", volume.name.clone()), ("kind", volume.kind.clone())];
-        let backups = match client.call(endpoint::VolumeBackups, &query, &()).await {
-            // The cluster has no repository.
-            Err(ApiError::Refused { status: 400, .. }) => Vec::new(),
-            listed => listed?.value,
-        };
-        let latest = backups.into_iter().max_by_key(|backup| backup.time);
-        let is_in_the_way = |copy: &&VolumeOverview| {
-            (&copy.namespace, &copy.volume.name, &copy.volume.kind, &copy.volume.node_id)
-                == (namespace, &volume.name, &volume.kind, &target.id)
-        };
-        let copy = loss.stale_copies.iter().find(is_in_the_way);
+        let latest = latest_backup(client, lost).await?;
+        let copy = copies(loss, lost).find(|copy| copy.volume.node_id == target.id);
         if let Some((copy, latest)) = copy.zip(latest.as_ref()) {
-            // A backup that the dead node made is from after the data had left the copy.
-            let is_older =
-                latest.node_name == loss.name && latest.id.starts_with(&lost.last_backup_id) && !has_diverged(client, copy).await?;
-            if is_older || overwrites_copies {
+            if overwrites_copies || is_older(client, copy, lost, latest).await? {
                 self.stale_copies.push(copy);
                 return Ok(format!("{}, in place of the stale copy on node {}", output::age(latest.time.0), target.name));
             }
-            reason = format!(
-                "its stale copy on node {} may have writes that the backup lacks; -overwrite-copies deletes that copy",
-                target.name
-            );
+            reason = newer_copy_advice(copy, "deletes it");
         }
         let is_needed = loss.jobs.iter().any(|job| job.namespace == *namespace && jobs.contains(&job.id) && writes(job, &volume.name));
         let has_nothing = latest.is_none() && lost.last_backup_time.is_never() && copy.is_none();
@@ -145,6 +139,51 @@ impl<'a> Plan<'a> {
         }
         Ok(())
     }
+}
+
+/// The stale copies of a lost volume.
+fn copies<'a>(loss: &'a Loss, lost: &'a VolumeOverview) -> impl Iterator<Item = &'a VolumeOverview> {
+    let identity = |found: &'a VolumeOverview| (&found.namespace, &found.volume.name, &found.volume.kind);
+    loss.stale_copies.iter().filter(move |copy| identity(copy) == identity(lost))
+}
+
+async fn latest_backup(client: &ApiClient, lost: &VolumeOverview) -> Result<Option<VolumeBackup>, ApiError> {
+    let query = [("name", lost.volume.name.clone()), ("kind", lost.volume.kind.clone())];
+    match client.call(endpoint::VolumeBackups, &query, &()).await {
+        // The cluster has no repository.
+        Err(ApiError::Refused { status: 400, .. }) => Ok(None),
+        listed => Ok(listed?.value.into_iter().max_by_key(|backup| backup.time)),
+    }
+}
+
+/// Whether the backup has all that the copy has. One that the dead node made is from after the data had left the copy.
+async fn is_older(client: &ApiClient, copy: &VolumeOverview, lost: &VolumeOverview, backup: &VolumeBackup) -> Result<bool, ApiError> {
+    Ok(backup.node_name == lost.volume.node_name && backup.id.starts_with(&lost.last_backup_id) && !has_diverged(client, copy).await?)
+}
+
+/// A copy on a third node that may have writes which no backup has, as when a node dies soon after a drain has moved the data to it.
+async fn newer_copy_elsewhere<'a>(
+    client: &ApiClient,
+    loss: &'a Loss,
+    lost: &'a VolumeOverview,
+    target: &Node,
+) -> Result<Option<&'a VolumeOverview>, ApiError> {
+    let is_usable = |copy: &&VolumeOverview| copy.volume.node_id != target.id && loss.live_nodes.contains(&copy.volume.node_id);
+    for copy in copies(loss, lost).filter(is_usable) {
+        match latest_backup(client, lost).await? {
+            Some(backup) if is_older(client, copy, lost, &backup).await? => {}
+            _ => return Ok(Some(copy)),
+        }
+    }
+    Ok(None)
+}
+
+fn newer_copy_advice(copy: &VolumeOverview, effect_of_flag: &str) -> String {
+    let (namespace, node, name) = (&copy.namespace, &copy.volume.node_name, &copy.volume.name);
+    format!(
+        "its stale copy on node {node} may have writes that no backup has; to use it, run floe volume accept -namespace {namespace} -node \
+         {node} {name}, and repeat this with -with {node}; -overwrite-copies {effect_of_flag}"
+    )
 }
 
 /// Whether the copy was written after its data had gone elsewhere.

@@ -165,6 +165,26 @@ fn a_replacement_takes_the_place_of_a_stale_copy_and_starts_empty_only_on_reques
 }
 
 #[test]
+fn a_replacement_names_a_newer_copy_on_a_third_node() {
+    world(|world| {
+        let cluster = Cluster::start(world, true);
+        let shop = Project { has_dumps: true, ..Project::new("shop", true, false) };
+        cluster.sh(&shop, "floe deploy").ok();
+        cluster.database(&shop).insert("saved");
+        cluster.sh(&shop, "floe volume backup data").ok();
+        let rows = cluster.database(&shop).insert("after the backup");
+        let start = |name| world.agent(name).client_of(&cluster.agent).backs_up_to(cluster.repository.as_ref().unwrap()).start();
+        let (doomed, _spare) = (start("n2"), start("n3"));
+        cluster.sh(&shop, "floe volume move data n2").ok();
+        lose(world, &doomed);
+        let accept = "floe volume accept -namespace shop -node n1 data";
+        cluster.sh(&shop, "floe node replace n2 -with n3 -yes").fails(1, &[accept, "-with n1"]);
+        cluster.sh(&shop, &format!("{accept} -yes; floe node replace n2 -with n1 -yes")).ok();
+        assert_eq!(cluster.database(&shop).rows, rows);
+    });
+}
+
+#[test]
 fn a_compose_project_follows_its_dump_to_another_node() {
     world(|world| {
         let cluster = Cluster::start(world, true);
