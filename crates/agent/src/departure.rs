@@ -137,7 +137,8 @@ impl ShutdownDrain {
         if !node.drain && !is_drained {
             let marker = DrainMarker { drain: format!("{}-{}", floe_runtime::boot_id()?, node.modify_index), was_eligible };
             files::write_atomic(&self.marker_path, &serde_json::to_vec(&marker)?, true)?;
-            let meta = [("message", "the machine is shutting down"), (META_KEY, &marker.drain)];
+            // The machine goes down in any case, and a refusal for one task's files would keep all others from moving first.
+            let meta = [("message", "the machine is shutting down"), (META_KEY, &marker.drain), (floe_model::app::LEAVE_KEY, "*")];
             let request = NodeDrainRequest {
                 drain_spec: Some(spec.clone()),
                 meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),

@@ -5,9 +5,11 @@
 //! | a tmpfs, or a directory of the allocation | The files may go. |
 //! | a new named volume | The task's node first copies the files into it. |
 //! | anything else, or nothing | The release is refused. |
+//!
+//! A drain or a changed secret replaces an app's tasks with the same version, so only the first and the last row apply to it.
 
 use floe_model::{
-    AllocClientStatus, Allocation, Job, JobId, JobType, Task, TaskGroup,
+    AllocClientStatus, Allocation, Job, JobId, JobType, Namespace, Task, TaskGroup,
     app::{LEAVE_KEY, Mount, mount_targets, mounts},
     change::needs_replacement,
     container::is_valid_name,
@@ -69,8 +71,7 @@ fn ends(state: &State, alloc: &Allocation, new: &Job) -> bool {
 /// # Errors
 /// The files that it would lose, and how to keep them.
 pub fn review(state: &State, release: &Release, found: &[ImageFiles], leave: &[String]) -> Result<Vec<Transfer>, String> {
-    let stated = release.specs().filter_map(|job| job.meta.get(LEAVE_KEY)).flat_map(|list| list.split_whitespace());
-    let left: Vec<&str> = leave.iter().map(String::as_str).chain(stated).collect();
+    let left: Vec<&str> = leave.iter().map(String::as_str).chain(release.specs().flat_map(given_up)).collect();
     let (mut transfers, mut refusals, mut paths) = (Vec::<Transfer>::new(), String::new(), BTreeSet::new());
     for files in found {
         let Some(alloc) = state.alloc(&files.alloc) else { continue };
@@ -82,7 +83,7 @@ pub fn review(state: &State, release: &Release, found: &[ImageFiles], leave: &[S
         let obstacle = successor.zip(volume.as_ref()).and_then(|(new, volume)| new.obstacle(state, release, files, volume, &transfers));
         match (volume, obstacle) {
             (Some(volume), None) => transfers.push(Transfer { files: files.clone(), volume }),
-            _ if left.iter().any(|path| *path == "*" || Path::new(path) == Path::new(&files.path)) => {}
+            _ if left.iter().any(|path| covers(path, files)) => {}
             (_, obstacle) => {
                 refusals.push_str(&refusal(alloc, files, obstacle));
                 paths.insert(files.path.as_str());
@@ -102,6 +103,50 @@ pub fn review(state: &State, release: &Release, found: &[ImageFiles], leave: &[S
         "app {:?} was not changed:{refusals}\nIf the files may go with each deploy, mount a tmpfs or local/ there. To give them up once, add {way}",
         release.app
     ))
+}
+
+/// The paths whose files the job gives up.
+fn given_up(job: &Job) -> impl Iterator<Item = &str> {
+    job.meta.get(LEAVE_KEY).into_iter().flat_map(|list| list.split_whitespace())
+}
+
+fn covers(path: &str, files: &ImageFiles) -> bool {
+    path == "*" || Path::new(path) == Path::new(&files.path)
+}
+
+/// Whether a replacement of the allocation outside a release must keep its files. A job of no app behaves as in Nomad.
+pub fn is_guarded(alloc: &Allocation) -> bool {
+    serves_from_image(alloc) && !alloc.is_server_terminal() && alloc.job.as_ref().is_some_and(|job| job.app().is_some())
+}
+
+/// Checks that allocations may be replaced although they have the `found` files. `leave` are the paths whose files the caller gives up,
+/// and `may_read` tells whose names it may see.
+///
+/// # Errors
+/// The files that would be lost, and how to keep them.
+pub fn review_replacement(
+    state: &State,
+    found: &[ImageFiles],
+    leave: &[&str],
+    may_read: impl Fn(&Namespace) -> bool,
+) -> Result<(), String> {
+    let describe = |files: &ImageFiles| {
+        let alloc = state.alloc(&files.alloc)?;
+        let job = state.job(&alloc.job_key())?;
+        let is_temporary = job.group(&alloc.task_group)?.task(&files.task).is_some_and(|task| is_disposable(task, &files.path));
+        if is_temporary || given_up(job).chain(leave.iter().copied()).any(|path| covers(path, files)) {
+            return None;
+        }
+        Some(match may_read(&alloc.namespace) {
+            true => refusal(alloc, files, None),
+            false => "\n  * a task of a job that you may not read has written files into its image's VOLUME.".to_owned(),
+        })
+    };
+    let refusals: String = found.iter().filter_map(describe).collect();
+    if refusals.is_empty() {
+        return Ok(());
+    }
+    Err(format!("{refusals}\nIf the files may go, mount a tmpfs or local/ there, and deploy"))
 }
 
 /// A task in its job's new version.
@@ -167,7 +212,7 @@ fn refusal(alloc: &Allocation, files: &ImageFiles, obstacle: Option<String>) -> 
     });
     let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     format!(
-        "\n  * task {task:?} of {} has written files into its image's VOLUME {path}, and the release would lose them.\n    {advice}\n    \
+        "\n  * task {task:?} of {} has written files into its image's VOLUME {path}, which end with it.\n    {advice}\n    \
          To save them by hand: floe alloc exec -namespace {} -task {} {} tar -cC {} . >files.tar",
         alloc.name,
         alloc.namespace,

@@ -153,7 +153,7 @@ impl Written<'_> {
         } else if self.may_share_directory(job) {
             let replicas = "for PostgreSQL with failover, use postgres.count or a failover block; for servers that replicate by themselves, \
                             give each its own volume, or its own node with distinct_hosts";
-            (format!("its {} allocations", group.count()), format!("set count to 1; {replicas}"))
+            (format!("its {} allocations", group.count()), format!("set count to 1 (short form: web.count = 1); {replicas}"))
         } else if is_service && group.canaries() > 0 {
             ("a canary and the old allocation".to_owned(), "remove canary".to_owned())
         } else if is_service && group.update_order() == UpdateOrder::StartFirst {

@@ -39,6 +39,7 @@ mod grant;
 mod history;
 pub(crate) mod identity;
 mod image_details;
+mod image_files;
 mod job_versions;
 mod jobs;
 mod json;

@@ -6,7 +6,7 @@ use super::{
     reply::{Failure, Reply},
 };
 use floe_api::types::{NodeDetails, NodeDrainRequest, NodeEligibilityRequest, NodeListStub, NodeUpdateResponse};
-use floe_model::{JobType, Node, NodeId, NodeStatus, node::SchedulingEligibility};
+use floe_model::{Allocation, JobType, Node, NodeId, NodeStatus, app::LEAVE_KEY, node::SchedulingEligibility};
 use floe_state::{Change, Command, Outcome, State, Table, command::NodeStatusUpdate, drain::DrainChange};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -44,6 +44,14 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 pub(super) async fn drain(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let request = ctx.decode::<NodeDrainRequest>()?.value;
     let node = target_node(id, &request.node_id)?;
+    if let Some(spec) = &request.drain_spec {
+        let state = ctx.current_state().await?;
+        let stays = |alloc: &Allocation| spec.ignore_system_jobs && alloc.job.as_ref().is_some_and(|job| job.job_type.is_system());
+        let allocs = state.allocs_of_node(&node).map(|alloc| &**alloc).filter(|alloc| !stays(alloc)).collect();
+        let leave: Vec<_> = request.meta.get(LEAVE_KEY).into_iter().flat_map(|list| list.split_whitespace()).collect();
+        let change = format!("the drain would lose files (-meta {LEAVE_KEY}=PATH gives them up)");
+        super::image_files::check_replacement(ctx, &state, allocs, &leave, &change).await?;
+    }
     change(
         ctx,
         match request.drain_spec {

@@ -120,7 +120,10 @@ async fn try_edit(ctx: &Ctx, key: &VariableKey, edit: &VariableEdit) -> Result<O
     let groups =
         |reader: &Reader<'_>| reader.1.iter().filter(|(_, used)| must_roll(used)).map(|(name, _)| (*name).clone()).collect::<BTreeSet<_>>();
     let is_held = |reader: &Reader<'_>| !groups(reader).is_empty() && state.has_abandoned_change(reader.0);
-    let rolled = readers.iter().map(|reader| (reader.0.key(), groups(reader))).filter(|(_, groups)| !groups.is_empty()).collect();
+    let rolled: Vec<_> = readers.iter().map(|reader| (reader.0.key(), groups(reader))).filter(|(_, groups)| !groups.is_empty()).collect();
+    let replaced = rolled.iter().flat_map(|(job, groups)| state.allocs_of_job(job).filter(|alloc| groups.contains(&alloc.task_group)));
+    let replaced = replaced.map(|alloc| &**alloc).collect();
+    super::image_files::check_replacement(ctx, &state, replaced, &[], "the rollout of the new value would lose files").await?;
     let check_index = Some(state.variable(key).map_or(0, |row| row.modify_index));
     let change = Box::new(VariableChange::Put { key: key.clone(), items: encrypt(server, key, &new).await?, check_index });
     let mut keys = Vec::new();

@@ -102,6 +102,51 @@ fn the_advised_line_keeps_what_a_short_form_app_writes_meanwhile() {
     });
 }
 
+#[test]
+fn the_files_in_an_images_volume_refuse_a_drain_and_a_changed_secret() {
+    world(|world| {
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
+        let app = format!(
+            r#"name = "wiki"; image = "{image}"; secrets.KEY = "random"; workers.edit = "echo one >>/pages/rows; echo ok; sleep 1000";"#
+        );
+        let file = world.file("wiki.nix", format!(r#"{{ app = {{ {app} }}; job.edit.update.min_healthy_time = "200ms"; }}"#));
+        let (sh, deploy) = (|line: &str| cluster.sh(&wiki, line), format!("floe deploy {}", file.display()));
+        sh(&deploy).ok();
+        eventually("the task writes", || sh("floe logs edit").stdout.contains("ok").then_some(()));
+        let (set, advice) =
+            ("floe var set -namespace wiki nomad/apps/wiki KEY=two", ["nothing was changed", "volumes.pages = \"/pages\";"]);
+        sh(set).fails(1, &advice);
+        sh("floe node drain -enable -force -detach n1").fails(1, &advice);
+        assert_eq!(sh("floe exec -job edit cat /pages/rows").ok(), "one\n");
+        sh("floe node drain -enable -force -meta floe.leave=/pages n1").ok();
+    });
+}
+
+#[test]
+fn a_deploy_that_is_killed_during_the_copy_still_makes_its_release() {
+    world(|world| {
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
+        let deploy = |line: &str| {
+            // The task takes two seconds to stop, and the copy waits for that.
+            let script = "trap 'echo stopping; sleep 2; exit' TERM INT; echo page >>/pages/rows; echo ok; while sleep 0.1; do :; done";
+            let app = format!(r#"name = "wiki"; image = "{image}"; workers.edit = "{script}"; {line}"#);
+            let file = world.file("wiki.nix", format!(r#"{{ app = {{ {app} }}; job.edit.update.min_healthy_time = "200ms"; }}"#));
+            format!("exec $FLOE deploy {}", file.display())
+        };
+        let logs = |text: &str| eventually(text, || cluster.sh(&wiki, "floe logs edit").stdout.contains(text).then_some(()));
+        cluster.sh(&wiki, &deploy("")).ok();
+        logs("ok");
+        let second = Running::start(cluster.script(&wiki, &deploy("volumes.pages = \"/pages\";")));
+        logs("stopping");
+        drop(second);
+        let is_done = |release: &serde_json::Value| (release["Number"] == 2 && release["Status"] == "successful").then_some(());
+        cluster.agent.api().wait("the release succeeds", "/v1/release/wiki?namespace=wiki", is_done);
+        assert_eq!(fs::read_to_string(cluster.agent.data().join("named_volumes/wiki/pages/rows")).unwrap(), "page\n".repeat(3));
+    });
+}
+
 /// Each row that the log has as `ok ROW` must be a line of `rows`.
 fn assert_has_acknowledged(log: &str, rows: &str) {
     let acknowledged: Vec<_> = log.lines().filter_map(|line| line.split_once("ok ")).map(|(_, row)| row).collect();

@@ -1,12 +1,12 @@
 //! Admits the jobs of a deploy, all before any is registered.
 
 use super::{
-    begin, check_backups, commit, data, image_files, in_job, label, last_deploy, namespace, preview, refuse_unknown, registration,
-    rehearse, shown,
+    begin, check_backups, commit, data, in_job, label, last_deploy, namespace, preview, refuse_unknown, registration, rehearse, shown,
 };
 use crate::http::{
     Ctx,
     blocking::linearizable,
+    image_files,
     jobs::{submitted_job, unknown_field_warnings},
     page::run_blocking,
     reply::{Failure, Reply},

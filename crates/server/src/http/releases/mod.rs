@@ -2,11 +2,11 @@
 
 mod data;
 pub(super) mod deploy;
-mod image_files;
 
 use super::{
     Ctx,
     blocking::linearizable,
+    image_files,
     page::{Key, Order, Row, run_blocking},
     plan::plan_admitted,
     reply::{Failure, Reply},
@@ -158,8 +158,17 @@ fn review(ctx: &Ctx, state: &State, app: &App, intent: &Intent<'_>, source: Opti
     apps::review(state, app, intent, &consent).map_err(|reason| Failure::text(StatusCode::UNPROCESSABLE_ENTITY, reason))
 }
 
-/// Starts a release whose jobs were admitted before. `build` gets the app's latest release, and the requested number.
-async fn repeat(ctx: &Ctx, app: String, build: fn(&State, &Release, u64) -> Result<Release, String>) -> Result<Reply, Failure> {
+/// Makes a release from the app's latest release and the requested number.
+type Build = fn(&State, &Release, u64) -> Result<Release, String>;
+
+/// Starts a release whose jobs were admitted before.
+async fn repeat(ctx: &Ctx, app: String, build: Build) -> Result<Reply, Failure> {
+    // As for a deploy, an interrupted caller must not leave copied files without their release.
+    let ctx = ctx.clone();
+    super::volumes::run_detached(async move { decide_and_commit(&ctx, app, build).await }).await
+}
+
+async fn decide_and_commit(ctx: &Ctx, app: String, build: Build) -> Result<Reply, Failure> {
     let (namespace, decoded) = (namespace(ctx)?, ctx.decode::<RepeatRequest>()?);
     refuse_unknown(decoded.unknown.iter())?;
     let (request, state, ctx) = (decoded.value, linearizable(ctx.server()?).await?, &Ctx { app: Some(app.clone()), ..ctx.clone() });

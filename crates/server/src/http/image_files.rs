@@ -1,4 +1,4 @@
-//! Asks the nodes for the files that a release would delete with its old tasks, and has them copied into the release's new volumes.
+//! Asks the nodes for the files that would end with replaced tasks, and has them copied into a release's new volumes.
 //! `floe_control::apps::image_files` decides. A copy changes no job, so it is safe whether or not the release then starts.
 
 use crate::{
@@ -7,9 +7,10 @@ use crate::{
 };
 use axum::http::StatusCode;
 use floe_api::rpc::{AskVolume, VolumeAnswer};
-use floe_control::apps::image_files::{Transfer, ending_allocs, review};
+use floe_control::apps::image_files::{Transfer, ending_allocs, is_guarded, review, review_replacement};
 use floe_model::{
-    AllocId, NodeId,
+    AllocId, Allocation, NodeId,
+    acl::Capability,
     image_files::{IMAGE_FILES_ATTRIBUTE, ImageFiles},
     release::Release,
 };
@@ -27,13 +28,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The files that `release` takes along. Fails if it would lose any that the request's `leave` does not name.
 pub(super) async fn check(ctx: &Ctx, state: &State, release: &Release) -> Result<Vec<Transfer>, Failure> {
-    let mut by_node = BTreeMap::<&NodeId, Vec<AllocId>>::new();
-    for alloc in run_blocking(|| ending_allocs(state, release)) {
-        by_node.entry(&alloc.node_id).or_default().push(alloc.id.clone());
-    }
-    let found = futures::future::try_join_all(by_node.into_iter().map(|(node, allocs)| find(ctx, node, allocs))).await?.concat();
+    let found = find_all(ctx, run_blocking(|| ending_allocs(state, release))).await?;
     let leave: Vec<_> = ctx.query.all("leave").map(str::to_owned).collect();
     review(state, release, &found, &leave).map_err(|reason| Failure::text(StatusCode::UNPROCESSABLE_ENTITY, reason))
+}
+
+/// Fails if `change`, which replaces `allocs` outside a release, would lose files of an app that `leave` does not name.
+pub(super) async fn check_replacement(
+    ctx: &Ctx,
+    state: &State,
+    allocs: Vec<&Allocation>,
+    leave: &[&str],
+    change: &str,
+) -> Result<(), Failure> {
+    let found = find_all(ctx, allocs.into_iter().filter(|alloc| is_guarded(alloc)).collect()).await?;
+    review_replacement(state, &found, leave, |namespace| ctx.check_capability(namespace, Capability::ReadJob).is_ok())
+        .map_err(|reason| Failure::text(StatusCode::UNPROCESSABLE_ENTITY, format!("nothing was changed, because {change}:{reason}")))
+}
+
+async fn find_all(ctx: &Ctx, allocs: Vec<&Allocation>) -> Result<Vec<ImageFiles>, Failure> {
+    let mut by_node = BTreeMap::<&NodeId, Vec<AllocId>>::new();
+    for alloc in allocs {
+        by_node.entry(&alloc.node_id).or_default().push(alloc.id.clone());
+    }
+    Ok(futures::future::try_join_all(by_node.into_iter().map(|(node, allocs)| find(ctx, node, allocs))).await?.concat())
 }
 
 /// The tasks of a node that is down are replaced with or without a release, and an older node cannot tell.
