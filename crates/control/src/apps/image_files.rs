@@ -6,7 +6,7 @@
 //! | a new named volume | The task's node first copies the files into it. |
 //! | anything else, or nothing | The release is refused. |
 //!
-//! A drain or a changed secret replaces an app's tasks with the same version, so only the first and the last row apply to it.
+//! A drain, a changed secret, a lower count and a removal bring no new version, so only the first and the last row apply to them.
 
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobId, JobType, Namespace, Task, TaskGroup,

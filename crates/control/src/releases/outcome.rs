@@ -139,7 +139,10 @@ impl Submitted<'_> {
         let (key, version) = (self.job.key(), (self.job.create_index, self.job.version));
         let deployment = self.state.latest_deployment(&key).filter(|d| (d.job_create_index, d.job_version) == version);
         let active = deployment.filter(|deployment| deployment.is_active());
-        let two_writers = || floe_scheduler::volumes::late_refusal(self.state, self.job, self.release_index);
+        let two_writers = || {
+            let refusal = floe_scheduler::volumes::late_refusal(self.state, self.job, self.release_index)?;
+            Some(format!("{refusal}. Both have run, so a new database may be damaged: check it, or start it on an empty volume"))
+        };
         if let Some(reason) = active.and_then(|_| two_writers().or_else(|| self.crash_loop())) {
             // A job's first deployment goes on trying: there is no earlier version to protect, and the cause may pass.
             if self.state.job_versions(&key).iter().any(|version| version.stable) {

@@ -163,6 +163,10 @@ pub(super) async fn scale(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
         }
         job.task_groups.iter_mut().filter(|scaled| scaled.name == group).for_each(|scaled| scaled.count = count);
         warnings.extend(super::volumes::second_writers(ctx, &job).await?);
+        let (state, key, kept) = (ctx.server()?.view(), job.key(), job.group(&group).map(|scaled| scaled.count()));
+        let surplus = state.allocs_of_job(&key).filter(|alloc| alloc.task_group == group && alloc.index() >= kept);
+        let surplus = surplus.map(|alloc| &**alloc).collect();
+        super::image_files::check_replacement(ctx, &state, surplus, &[], "the lower count would lose files").await?;
     }
     let warnings = warnings.join("\n");
     let enforce_index = (job_modify_index > 0).then_some(job_modify_index);

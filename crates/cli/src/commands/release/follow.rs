@@ -109,13 +109,22 @@ pub(super) async fn aftermath(client: &ApiClient, release: &Release) -> View {
         "Fix the cause, and deploy again.".to_owned()
     } else if release.restores != 0 {
         format!("Deploy a corrected version, or restore another release with: {}", hint(client, "rollback -to N", release))
-    } else {
+    } else if may_roll_back(client, release).await {
         format!("Deploy a corrected version, or go back with: {}", hint(client, "rollback", release))
+    } else {
+        "Deploy a corrected version.".to_owned()
     };
     View::line(format!("Not changed: {}.", waiting.join(", ")))
         .when(!waiting.is_empty())
         .then(View::line(next))
         .then(outage(client, release).await.into_iter().map(View::line).collect())
+}
+
+/// The servers refuse a rollback that would run without the app's data.
+async fn may_roll_back(client: &ApiClient, release: &Release) -> bool {
+    let dry_run = RepeatRequest { dry_run: true, ..RepeatRequest::default() };
+    let planned = client.call(endpoint::RollBack(release.app.clone()), &[], &dry_run).await;
+    !matches!(planned, Err(ApiError::Refused { status: 400 | 422, .. }))
 }
 
 /// Whether the release is an upgrade that has ended early, and so starts the jobs that it stopped. They are down only for a moment.
@@ -143,9 +152,7 @@ async fn outage(client: &ApiClient, release: &Release) -> Option<String> {
         return None;
     }
     let can_go_back = !is_successful && app.rollback_target != 0 && app.release == release.number && release.restores == 0;
-    // The servers refuse a rollback that would run without the app's data.
-    let dry_run = RepeatRequest { dry_run: true, ..RepeatRequest::default() };
-    let repair = if can_go_back && client.call(endpoint::RollBack(release.app.clone()), &[], &dry_run).await.is_ok() {
+    let repair = if can_go_back && may_roll_back(client, release).await {
         format!("Bring back release {} with: {}", app.rollback_target, hint(client, "rollback", release))
     } else {
         format!("Deploy a corrected version. For the cause, run: {}", hint(client, "app status", release))

@@ -103,7 +103,7 @@ fn the_advised_line_keeps_what_a_short_form_app_writes_meanwhile() {
 }
 
 #[test]
-fn the_files_in_an_images_volume_refuse_a_drain_and_a_changed_secret() {
+fn the_files_in_an_images_volume_refuse_what_ends_their_task_outside_a_deploy() {
     world(|world| {
         let registry = Registry::start();
         let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
@@ -117,7 +117,9 @@ fn the_files_in_an_images_volume_refuse_a_drain_and_a_changed_secret() {
         let (set, advice) =
             ("floe var set -namespace wiki nomad/apps/wiki KEY=two", ["nothing was changed", "volumes.pages = \"/pages\";"]);
         sh(set).fails(1, &advice);
-        sh("floe node drain -enable -force -detach n1").fails(1, &advice);
+        for line in ["node drain -enable -force -detach n1", "job scale edit 0", "app remove -yes wiki"] {
+            sh(&format!("floe {line}")).fails(1, &advice);
+        }
         assert_eq!(sh("floe exec -job edit cat /pages/rows").ok(), "one\n");
         sh("floe node drain -enable -force -meta floe.leave=/pages n1").ok();
     });
@@ -258,7 +260,7 @@ fn a_failed_release_keeps_the_volume_that_has_the_images_files() {
         };
         deploy("echo page >>/pages/rows; sleep 1000", "").ok();
         let failed = deploy("false", "volumes.pages = \"/pages\";");
-        assert_eq!((failed.code, [failed.stdout, failed.stderr].concat().contains("Bring back")), (Some(2), false));
+        assert_eq!((failed.code, [failed.stdout, failed.stderr].concat().contains("floe rollback")), (Some(2), false));
         let job = cluster.agent.api().get("/v1/job/edit?namespace=wiki");
         assert_eq!(job["TaskGroups"][0]["Tasks"][0]["Config"]["mount"][0]["source"], "pages", "{job}");
         cluster.sh(&wiki, "floe rollback -yes wiki").fails(1, &["-leave pages"]);

@@ -136,7 +136,11 @@ pub(super) async fn cancel(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn remove(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
-    let namespace = namespace(ctx)?;
+    let (namespace, state) = (namespace(ctx)?, linearizable(ctx.server()?).await?);
+    let jobs: Vec<_> = state.members(&state.app_or_new(&namespace, &name)).into_iter().map(Job::key).collect();
+    let allocs = jobs.iter().flat_map(|job| state.allocs_of_job(job)).map(|alloc| &**alloc).collect();
+    image_files::check_replacement(ctx, &state, allocs, &[], "the removal would lose files (-delete-data deletes them with the app)")
+        .await?;
     commit(ctx, Vec::new(), |state| {
         let app = apps::current(state, &state.app(&namespace, &name).ok_or_else(|| Failure::not_found("app"))?);
         if !app.source.inventory.is_empty() {
