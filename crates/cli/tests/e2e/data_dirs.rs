@@ -6,6 +6,7 @@
 mod archive;
 mod dumps;
 pub(crate) mod files;
+mod snapshots;
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -64,7 +65,7 @@ fn state_summary(world: &World, agent: &Agent) -> Value {
     let variables: Value =
         agent.api().get("/v1/vars").as_array().unwrap().iter().map(|v| agent.api().get(&format!("/v1/var/{}", text(&v["Path"])))).collect();
     json!({
-        "version": CLUSTER_VERSION,
+        "version": saved["ClusterVersion"],
         "digest": saved["ContentDigest"],
         "cluster": saved["ClusterID"],
         "jobs": rows("/v1/jobs", &["ID", "Status", "Stop", "JobModifyIndex"]),
