@@ -1,9 +1,6 @@
 //! The container privileges that a node allows beyond the default sandbox.
 
-use floe_model::{
-    Node,
-    container::{compose, moved_ports, requirements},
-};
+use floe_model::{Node, container::requirements};
 
 /// The socket of journald's native protocol.
 pub(crate) const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
@@ -30,25 +27,14 @@ pub struct ContainerPolicy {
     pub setuid: bool,
 }
 
-impl ContainerPolicy {
-    pub(crate) fn write_into(&self, node: &mut Node) {
-        let flags = [
-            (requirements::EXTENDED_CONFIG, true),
-            (compose::COMPOSE_ATTRIBUTE, true),
-            (requirements::OWNED_VOLUMES, true),
-            (floe_api::node::TMPFS_OPTIONS_ATTRIBUTE, true),
-            (floe_api::node::NATIVE_ONLY_ATTRIBUTE, !has_emulator()),
-            (moved_ports::NODE_ATTRIBUTE, true),
-            (requirements::UNCONFINED, self.unconfined),
-            (requirements::NVIDIA_RUNTIME, self.nvidia_runtime),
-            (requirements::NETWORK_VOLUMES, self.network_volumes),
-            (requirements::JOURNALD, std::path::Path::new(JOURNAL_SOCKET).exists()),
-        ];
-        node.attributes.extend(flags.map(|(name, value)| (name.to_owned(), value.to_string())));
-        for (driver, list) in [("docker", &self.image_caps), ("exec", &self.exec_caps)] {
-            node.attributes.extend(list.as_ref().map(|list| (requirements::allow_caps(driver).0.to_owned(), list.join(","))));
-        }
-    }
+/// Adds what the machine offers to containers.
+pub(crate) fn describe_machine(node: &mut Node) {
+    let flags = [
+        (floe_api::node::TMPFS_OPTIONS_ATTRIBUTE, true),
+        (floe_api::node::NATIVE_ONLY_ATTRIBUTE, !has_emulator()),
+        (requirements::JOURNALD, std::path::Path::new(JOURNAL_SOCKET).exists()),
+    ];
+    node.attributes.extend(flags.map(|(name, value)| (name.to_owned(), value.to_string())));
 }
 
 /// Whether the kernel hands some ELF programs to an interpreter. Without the directory, it hands over none.

@@ -82,6 +82,7 @@ pub mod msgpack;
 pub mod multiregion;
 pub mod network;
 pub mod node;
+pub mod node_features;
 mod packed;
 pub mod phrase;
 pub mod problem;

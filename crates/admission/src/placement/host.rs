@@ -3,16 +3,13 @@
 use floe_model::failover::{ARCHIVE_ATTRIBUTE, FAILOVER_ATTRIBUTE};
 use floe_model::{
     Node, NodeId, NodeStatus, StringMap,
-    child_job::CHILD_JOBS_ATTRIBUTE,
-    container::{compose::COMPOSE_ATTRIBUTE, moved_ports, requirements},
+    container::requirements,
     container_network::{BRIDGE_IPV6, TASK_BRIDGE},
     host_network::address_attribute,
     ids::DEFAULT_NODE_POOL,
     network::NetworkResource,
-    node::{
-        CHANGE_SCRIPT_ATTRIBUTE, HOST_NAMESPACES, HostNetworkInfo, HostVolumeInfo, NodeDevice, NodeDeviceResource, SCRIPT_ON_FIRST_RENDER,
-        host_paths_attribute, privileged_attribute,
-    },
+    node::{HostNetworkInfo, HostVolumeInfo, NodeDevice, NodeDeviceResource},
+    node_features::{IMAGE_DRIVERS, NodeFeatures},
     service::{ingress::INGRESS_PORT, requirements::SERVICE_HEALTH},
 };
 use floe_scheduler::BRIDGE_ATTRIBUTE;
@@ -22,7 +19,6 @@ use serde_json::Value;
 const AMPLE: i64 = 1 << 30;
 /// Cores or devices that no job exhausts.
 const MANY: u16 = 256;
-const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 /// Drivers that need at most a program on the host.
 const OTHER_DRIVERS: [&str; 5] = ["exec", "nix", "java", "qemu", "wasm"];
 /// The attributes whose values a declaration fixes, besides those of drivers.
@@ -127,41 +123,38 @@ impl Host {
         Some(node)
     }
 
+    fn features(&self) -> NodeFeatures {
+        let capabilities = |path| {
+            let names = if self.has_nomad_settings() { vec!["ALL"] } else { self.list(path)? };
+            Some(names.iter().map(|name| name.to_uppercase().replace("CAP_", "")).collect())
+        };
+        NodeFeatures {
+            host_namespaces: self.allows("host_namespaces"),
+            privileged: self.allows("images/privileged"),
+            host_paths: self.allows("images/host_paths"),
+            unconfined: self.allows("images/allow_unconfined"),
+            nvidia_runtime: self.has_nomad_settings() || self.list("images/allow_runtimes").is_some_and(|all| all.contains(&"nvidia")),
+            network_volumes: self.allows("images/allow_network_volumes"),
+            image_caps: capabilities("images/allow_caps"),
+            exec_caps: capabilities("allow_caps"),
+            has_archive: self.configuration.pointer("/backup/archive").is_some(),
+        }
+    }
+
     fn attributes(&self) -> StringMap {
         let architecture = self.system.split('-').next().unwrap_or_default();
         let go_name = [("x86_64", "amd64"), ("aarch64", "arm64")].into_iter().find(|(nix, _)| *nix == architecture).map(|(_, go)| go);
-        let mut all = StringMap::new();
+        let mut all = self.features().attributes();
         let mut set = |name: &str, value: &str| drop(all.insert(name.to_owned(), value.to_owned()));
         set("kernel.name", "linux");
         set("kernel.arch", architecture);
         set("cpu.arch", go_name.unwrap_or(architecture));
-        set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER);
-        let features =
-            [BRIDGE_ATTRIBUTE, CHILD_JOBS_ATTRIBUTE, COMPOSE_ATTRIBUTE, SERVICE_HEALTH, TASK_BRIDGE, moved_ports::NODE_ATTRIBUTE];
-        features
-            .into_iter()
-            .chain([requirements::EXTENDED_CONFIG, requirements::JOURNALD, requirements::OWNED_VOLUMES])
-            .for_each(|name| set(name, "true"));
+        [BRIDGE_ATTRIBUTE, SERVICE_HEALTH, TASK_BRIDGE, requirements::JOURNALD].into_iter().for_each(|name| set(name, "true"));
         let external = self.blocks("driver").map(|(name, _)| name.as_str());
         for driver in IMAGE_DRIVERS.into_iter().chain(OTHER_DRIVERS).chain(external).chain(self.allows("raw_exec").then_some("raw_exec")) {
             set(&format!("driver.{driver}"), "1");
         }
-        for driver in IMAGE_DRIVERS {
-            set(&privileged_attribute(driver), &self.allows("images/privileged").to_string());
-            set(&host_paths_attribute(driver), &self.allows("images/host_paths").to_string());
-        }
-        let has_runtime = self.has_nomad_settings() || self.list("images/allow_runtimes").is_some_and(|all| all.contains(&"nvidia"));
-        set(requirements::NVIDIA_RUNTIME, &has_runtime.to_string());
-        set(HOST_NAMESPACES, &self.allows("host_namespaces").to_string());
-        set(requirements::UNCONFINED, &self.allows("images/allow_unconfined").to_string());
-        set(requirements::NETWORK_VOLUMES, &self.allows("images/allow_network_volumes").to_string());
-        for (driver, path) in [("docker", "images/allow_caps"), ("exec", "allow_caps")] {
-            let names = if self.has_nomad_settings() { Some(vec!["ALL"]) } else { self.list(path) };
-            names.inspect(|names| set(requirements::allow_caps(driver).0, &names.join(",").to_uppercase().replace("CAP_", "")));
-        }
         self.setting("bridge_network_subnet_ipv6").inspect(|_| set(BRIDGE_IPV6, "true"));
-        set(FAILOVER_ATTRIBUTE, "true");
-        self.configuration.pointer("/backup/archive").inspect(|_| set(ARCHIVE_ATTRIBUTE, "true"));
         self.setting("ingress").inspect(|_| set(INGRESS_PORT, "80"));
         all
     }

@@ -6,11 +6,7 @@ pub(crate) mod nixos;
 mod system;
 
 use crate::{config::ClientConfig, interfaces, packages::Packages};
-use floe_model::{
-    Node, NodeId, StringMap, Timestamp,
-    network::NetworkResource,
-    node::{CHANGE_SCRIPT_ATTRIBUTE, DriverInfo, HOST_NAMESPACES, PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS, SCRIPT_ON_FIRST_RENDER},
-};
+use floe_model::{Node, NodeId, Timestamp, network::NetworkResource, node::DriverInfo, node_features::NodeFeatures};
 use floe_node::paths::NodePaths;
 use floe_runtime::Problem;
 use floe_storage::disk::quota;
@@ -23,8 +19,7 @@ pub(crate) const EXEC: &str = "exec";
 /// The driver that runs tasks as plain processes.
 pub(crate) const RAW_EXEC: &str = "raw_exec";
 
-/// Aliases for the container image driver.
-pub(crate) const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
+pub(crate) use floe_model::node_features::IMAGE_DRIVERS;
 /// The driver that runs Nix packages.
 pub(crate) const NIX: &str = "nix";
 
@@ -46,7 +41,7 @@ pub(crate) struct HostChecks<'a> {
 
 /// Builds the node for registration.
 pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) -> Node {
-    let mut attributes = StringMap::new();
+    let mut attributes = features(config).attributes();
     let mut set = |k: &str, v: String| drop(attributes.insert(k.to_owned(), v));
     let cpu = cpu::read();
     let disk = system::disk(checks.data_dir);
@@ -62,17 +57,6 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     set("nomad.version", config.version.clone());
     set(floe_model::node::REVISION_ATTRIBUTE, config.revision.to_owned());
     set("nomad.service_discovery", "true".to_owned());
-    set(PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS.to_owned());
-    set(floe_model::secret::CHECK_ATTRIBUTE, "true".to_owned());
-    set(floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true".to_owned());
-    set(floe_model::console::CONSOLE_ATTRIBUTE, "true".to_owned());
-    set(floe_model::image_files::IMAGE_FILES_ATTRIBUTE, "true".to_owned());
-    set(floe_model::failover::FAILOVER_ATTRIBUTE, "true".to_owned());
-    if config.archive.is_some() {
-        set(floe_model::failover::ARCHIVE_ATTRIBUTE, "true".to_owned());
-    }
-    set(CHANGE_SCRIPT_ATTRIBUTE, SCRIPT_ON_FIRST_RENDER.to_owned());
-    set(HOST_NAMESPACES, config.host_namespaces.to_string());
     let address = interfaces::address(config.advertise_ip, &config.network.bridge);
     set("unique.network.ip-address", address.ip.clone());
     let http_addr = match config.remote_api {
@@ -87,11 +71,6 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
         set(floe_api::packages::STORE_ATTRIBUTE, nix.store.clone());
         set("driver.nix.version", nix.version.clone());
     }
-    for driver in IMAGE_DRIVERS {
-        set(&floe_model::node::privileged_attribute(driver), config.images.privileged.to_string());
-        set(&floe_model::node::host_paths_attribute(driver), config.images.host_paths.to_string());
-    }
-    set(floe_model::identity::NODE_ATTRIBUTE, "true".to_owned());
     for store in config.stores.keys() {
         set(&floe_model::node::store_attribute(store.block()), "true".to_owned());
     }
@@ -121,17 +100,31 @@ pub(crate) fn node(config: &ClientConfig, id: &NodeId, checks: &HostChecks<'_>) 
     }
     node.attributes = attributes;
     node.attributes.extend(floe_api::nixos::attributes());
-    config.containers.write_into(&mut node);
+    crate::container_policy::describe_machine(&mut node);
     node.attributes.insert(floe_model::container::compose::MAX_KILL_TIMEOUT_ATTRIBUTE.to_owned(), config.max_kill_timeout.to_string());
     resources(&mut node, config, &cpu, memory_bytes, disk.free_bytes, address);
     consul(&mut node, config);
     node
 }
 
+fn features(config: &ClientConfig) -> NodeFeatures {
+    let containers = &config.containers;
+    NodeFeatures {
+        host_namespaces: config.host_namespaces,
+        privileged: config.images.privileged,
+        host_paths: config.images.host_paths,
+        unconfined: containers.unconfined,
+        nvidia_runtime: containers.nvidia_runtime,
+        network_volumes: containers.network_volumes,
+        image_caps: containers.image_caps.clone(),
+        exec_caps: containers.exec_caps.clone(),
+        has_archive: config.archive.is_some(),
+    }
+}
+
 /// Records how the node serves jobs that were written for Consul.
 fn consul(node: &mut Node, config: &ClientConfig) {
     use floe_model::{service::feed::CONSUL_API_ATTRIBUTE, variable::kv};
-    node.attributes.insert(kv::NODE_ATTRIBUTE.to_owned(), "true".to_owned());
     for (store, settings) in &config.stores {
         let attribute = match store {
             floe_template::Store::Consul => kv::CONSUL_PATHS_ATTRIBUTE,
@@ -209,7 +202,7 @@ mod tests {
         assert!(system::memory_bytes() > 1 << 20);
         let disk = system::disk(Path::new("/"));
         assert!(disk.total_bytes >= disk.free_bytes && disk.total_bytes > 0);
-        let attributes: StringMap = system::attributes().into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
+        let attributes: floe_model::StringMap = system::attributes().into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
         assert_eq!(attributes.get("kernel.name").map(String::as_str), Some("linux"));
         assert!(attributes.contains_key("kernel.version") && attributes.contains_key("os.name"));
         assert!(interfaces::address(None, "floe").ip.parse::<std::net::IpAddr>().is_ok());
