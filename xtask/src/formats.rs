@@ -125,7 +125,8 @@ pub(crate) fn check(current: &SourceSchema, records: &BTreeMap<u32, String>) -> 
                 }
                 Some(("test", name)) => {
                     has_test = true;
-                    (!current.tests.contains(name)).then_some("there is no such test")
+                    // The replay of its logs takes over from a released version's tests.
+                    (nth + 1 == records.len() && !current.tests.contains(name)).then_some("there is no such test")
                 }
                 Some((sign @ ("+" | "-"), member)) => {
                     let is_change = if sign == "+" { recorded.insert(member.to_owned()) } else { recorded.remove(member) };

@@ -5,7 +5,7 @@ use floe_control::cron::Schedule;
 use floe_model::{
     DATA_SAFETY_SINCE, Job, Task, TaskGroup, Timestamp,
     app::mount_targets,
-    backup_policy::{BackupPolicy, CSI_BACKUPS_SINCE, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
+    backup_policy::BackupPolicy,
     data_volume::DataVolume,
     single_writer::has_server_image,
     stage::STAGE_KEY,
@@ -26,19 +26,8 @@ pub(crate) fn schedule_problems(job: &Job) -> impl Iterator<Item = String> {
     schedules(job).filter_map(|(group, schedule)| Some(format!("group {group:?} -> backup: schedule: {}", schedule.err()?)))
 }
 
-/// Refuses a block that an older server would drop, or that would never start a backup.
-pub(crate) fn check(job: &Job, cluster_version: u32, now: Timestamp) -> Result<(), String> {
-    if cluster_version < VOLUME_BACKUPS_SINCE && job.task_groups.iter().any(|group| group.backup.is_some()) {
-        return Err(format!("backup blocks need cluster version {VOLUME_BACKUPS_SINCE}: upgrade all servers first"));
-    }
-    if cluster_version < DATABASES_SINCE && job.uses_database_features() {
-        return Err(format!("dumps, drills and shared named volumes need cluster version {DATABASES_SINCE}: upgrade all servers first"));
-    }
-    if cluster_version < CSI_BACKUPS_SINCE && job.backs_up_csi_volumes() {
-        return Err(format!(
-            "backups of CSI volumes need cluster version {CSI_BACKUPS_SINCE}: upgrade all servers, and then run floe operator upgrade finalize"
-        ));
-    }
+/// Refuses a block that would never start a backup.
+pub(crate) fn check(job: &Job, now: Timestamp) -> Result<(), String> {
     match schedules(job).find(|(_, schedule)| schedule.as_ref().is_ok_and(|schedule| schedule.next_after(now).is_none())) {
         Some((group, _)) => Err(format!("group {group:?} -> backup: the schedule never fires again: check its year")),
         None => Ok(()),
@@ -157,9 +146,8 @@ mod tests {
     #[test]
     fn a_block_needs_upgraded_servers_and_a_schedule_that_fires() {
         let now = Timestamp(1_700_000_000_000_000_000);
-        assert!(check(&job("manual"), VOLUME_BACKUPS_SINCE - 1, now).unwrap_err().contains("upgrade all servers"));
-        assert!(check(&job("0 0 1 1 * 2020"), VOLUME_BACKUPS_SINCE, now).unwrap_err().contains("never fires again"));
-        check(&job("@daily"), VOLUME_BACKUPS_SINCE, now).unwrap();
+        assert!(check(&job("0 0 1 1 * 2020"), now).unwrap_err().contains("never fires again"));
+        check(&job("@daily"), now).unwrap();
         assert_eq!(["@daily", "manual", "nightly"].map(|schedule| schedule_problems(&job(schedule)).count()), [0, 0, 1]);
     }
 }

@@ -5,7 +5,7 @@ use crate::request::Cluster;
 use floe_model::{
     Job, Namespace, Node, Task, VariableKey,
     group::Constraint,
-    variable::kv::{self, CONSUL_PATHS_ATTRIBUTE, KV_SINCE, Source},
+    variable::kv::{self, CONSUL_PATHS_ATTRIBUTE, Source},
 };
 use floe_state::State;
 use floe_template::{Delimiters, Store, keys::literal_calls};
@@ -18,7 +18,6 @@ const HOW_TO_WRITE: &str = "copy Consul's keys with floe import -consul URL, or 
 /// What the choice depends on, besides the job.
 #[derive(Clone, Copy, Default)]
 struct Situation {
-    cluster_version: u32,
     has_consul_node: bool,
     /// Whether the job's namespace has any key in its variables.
     has_keys: bool,
@@ -26,9 +25,8 @@ struct Situation {
 
 /// A stored job keeps its source. It leaves Consul only when no node has Consul and its keys have been copied, or it would silently get the
 /// defaults of `keyOrDefault`. It leaves the variables only if they have no keys and a node has Consul.
-fn choose(stored: Option<Source>, Situation { cluster_version, has_consul_node, has_keys }: Situation) -> Source {
+fn choose(stored: Option<Source>, Situation { has_consul_node, has_keys }: Situation) -> Source {
     match stored {
-        _ if (1..KV_SINCE).contains(&cluster_version) => Source::Consul,
         Some(Source::Variables) if has_keys => Source::Variables,
         Some(Source::Consul) if !has_keys => Source::Consul,
         _ if has_consul_node => Source::Consul,
@@ -68,7 +66,7 @@ pub(crate) fn choose_source(job: &mut Job, cluster: &Cluster<'_>) -> Vec<String>
     let attribute = Source::Consul.attribute();
     let consul_nodes: Vec<&Node> = state.nodes().filter(|node| node.attributes.contains_key(&attribute)).map(|node| &**node).collect();
     let has_keys = state.variables_with_prefix(VariableKey { namespace: namespace.clone(), path: kv::PREFIX.to_owned() }).next().is_some();
-    let situation = Situation { cluster_version: state.cluster_version(), has_consul_node: !consul_nodes.is_empty(), has_keys };
+    let situation = Situation { has_consul_node: !consul_nodes.is_empty(), has_keys };
     let mut warnings = BTreeSet::new();
     for (stored_task, task) in tasks {
         let stored = stored_task.and_then(Source::of).or(of_job);
@@ -136,15 +134,9 @@ mod tests {
     use Source::{Consul, Variables};
 
     #[test]
-    fn keys_stay_in_consul_until_all_servers_serve_them() {
-        let at = |cluster_version| choose(None, Situation { cluster_version, has_keys: true, ..Situation::default() });
-        assert_eq!([at(KV_SINCE - 1), at(KV_SINCE)], [Consul, Variables]);
-    }
-
-    #[test]
     fn stored_job_leaves_consul_only_after_the_keys_are_copied() {
         let choices = |has_consul_node, has_keys| {
-            [None, Some(Consul), Some(Variables)].map(|old| choose(old, Situation { cluster_version: KV_SINCE, has_consul_node, has_keys }))
+            [None, Some(Consul), Some(Variables)].map(|old| choose(old, Situation { has_consul_node, has_keys }))
         };
         assert_eq!(choices(true, true), [Consul, Consul, Variables]);
         assert_eq!(choices(false, false), [Variables, Consul, Variables]);

@@ -15,7 +15,6 @@ mod default_disk;
 mod dependencies;
 mod docker_engine;
 mod failover;
-mod group_defaults;
 mod host_mode;
 mod ingress;
 mod keys;

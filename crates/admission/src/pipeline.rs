@@ -9,7 +9,7 @@ use crate::{
     },
     scope, spec, uploads,
 };
-use floe_model::{Job, Task, container_network, ids::DEFAULT_NAMESPACE, service, service_name, stage};
+use floe_model::{Job, Task, container_network, ids::DEFAULT_NAMESPACE, service, stage};
 
 /// Warnings, or the rejection that ends the pipeline.
 type Outcome = Result<Vec<String>, Rejection>;
@@ -33,29 +33,25 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (SUBMIT, Stage::Both(|job, cluster| Ok(scope::fill_defaults(job, cluster.state, cluster.region).map(|()| Vec::new())?))),
     (CHECK, Stage::Advice(|job, cluster| crate::consul_provider::warnings(job, cluster.state))),
     (CHECK, Stage::Job(|job, _| Ok(crate::host_mode::warnings(job)))),
-    (SUBMIT, Stage::Both(keep_service_names)),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::migration::keep_defaults(job, cluster.stored(job))))),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(crate::legacy_ports::qualify(job)))),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::group_defaults::mark(job, cluster.stored(job), cluster.state.cluster_version())))),
-    (&[Validate], Stage::Job(|job, _| Ok(crate::group_defaults::assume_new(job)))),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(network::apply_and_check(job, cluster.stored(job), cluster.state.cluster_version())?))),
-    (&[Validate], Stage::Job(|job, _| Ok(container_network::apply_default(job, None)))),
+    (CHECK, Stage::Job(|job, _| Ok(set_task_defaults(job, true)))),
+    (CHECK, Stage::Job(|job, _| Ok(container_network::apply_default(job)))),
     (SUBMIT, Stage::Both(add_vault_identities)),
     (SUBMIT, Stage::Both(restore_default_disks)),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(propagation::keep_read_only(job)))),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(propagation::keep_task_directories_private(job)))),
     // The job is canonical after this stage.
     (&[Register, Plan, Validate], Stage::Job(|job, unknown| spec::canonicalize_and_check(job, unknown).map_err(Rejection::Invalid))),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(crate::cron::normalize(job, cluster.stored(job), cluster.state.cluster_version())))),
-    (&[Validate], Stage::Job(|job, _| Ok(crate::group_defaults::clear(job)))),
+    (SUBMIT, Stage::Job(normalize_schedules)),
+    (&[Validate], Stage::Job(|job, _| Ok(set_task_defaults(job, false)))),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(floe_model::support::ignored(job)))),
     (&[Register, Plan, Validate], Stage::Job(|job, _| Ok(docker_engine::warnings(job)))),
-    (SUBMIT, Stage::Both(keep_disk_limits)),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::update_order::state_stop_first(job, cluster.state.cluster_version())))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::keys::choose_source(job, cluster)))),
     (SUBMIT, Stage::Both(check_signing)),
     (SUBMIT, Stage::Both(check_stage)),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(backups::check(job, cluster.state.cluster_version(), cluster.now).map(|()| Vec::new())?))),
+    (SUBMIT, Stage::Both(|job, cluster| Ok(backups::check(job, cluster.now).map(|()| Vec::new())?))),
     (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(crate::failover::check(job, cluster)?))),
     // A plan may come before the upload.
     (&[Plan], Stage::Both(|job, cluster| Ok(uploads::pin(job, cluster.state)?))),
@@ -63,7 +59,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
         &[Register],
         Stage::Both(|job, cluster| uploads::pin(job, cluster.state)?.pop().map_or(Ok(Vec::new()), |missing| Err(missing.into()))),
     ),
-    (SUBMIT, Stage::Both(|job, cluster| Ok(ingress::apply_and_check(job, cluster.stored(job), cluster.state)?))),
+    (SUBMIT, Stage::Job(|job, _| Ok(ingress::apply(job)))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(network::warnings(job, cluster)))),
     (CHECK, Stage::Job(|job, _| Ok(crate::connect_ports::tag_warnings(job)))),
     (CHECK, Stage::Advice(|job, cluster| crate::connect_ports::caller_warnings(job, cluster.state))),
@@ -137,11 +133,8 @@ pub fn validate_with(job: &mut Job, unknown_fields: &[String], cluster: Option<&
 /// uploads.
 pub fn needs_current_state(job: &Job) -> bool {
     job.namespace != DEFAULT_NAMESPACE
-        || container_network::relies_on_default(job)
-        || service_name::relies_on_default(job)
         || crate::keys::depends_on_state(job)
         || crate::secrets::depends_on_state(job)
-        || crate::cron::depends_on_stored(job)
         || service::ingress::claimed_hostnames(job).next().is_some()
         || dependencies::external(job).next().is_some()
         || floe_model::upload::references(job).next().is_some()
@@ -160,8 +153,14 @@ fn check_stage(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
     Ok(Vec::new())
 }
 
-fn keep_service_names(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
-    service_name::keep_legacy(job, cluster.stored(job), cluster.state.cluster_version());
+/// Sets `nomad_defaults` in every group, whatever the submitter sent. Only stored groups from before cluster version 14 lack it.
+pub(crate) fn set_task_defaults(job: &mut Job, is_set: bool) -> Vec<String> {
+    job.task_groups.iter_mut().for_each(|group| group.nomad_defaults = is_set);
+    Vec::new()
+}
+
+fn normalize_schedules(job: &mut Job, _: &[String]) -> Outcome {
+    crate::cron::normalize(job);
     Ok(Vec::new())
 }
 
@@ -173,10 +172,6 @@ fn add_vault_identities(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
 fn restore_default_disks(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
     default_disk::restore(job, cluster.stored(job));
     Ok(Vec::new())
-}
-
-fn keep_disk_limits(job: &mut Job, cluster: &Cluster<'_>) -> Outcome {
-    Ok(default_disk::keep_limits(job, cluster.stored(job), cluster.state.cluster_version()).into_iter().collect())
 }
 
 /// Refuses a job whose tasks would wait for tokens that this cluster cannot sign.

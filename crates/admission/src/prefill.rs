@@ -1,6 +1,6 @@
 //! Fills in a job's defaults for a caller that submits it later. The result must register as the job itself would.
 
-use crate::{default_disk, group_defaults};
+use crate::default_disk;
 use floe_model::{
     Job, Namespace, canonical, container_network,
     ids::{DEFAULT_NAMESPACE, DEFAULT_NODE_POOL},
@@ -60,8 +60,8 @@ pub fn clear_unstated(job: &mut Job) {
 /// The canonical job, with the networks that it would get as a new job.
 fn with_networks(job: &Job) -> Job {
     let mut job = job.clone();
-    group_defaults::assume_new(&mut job);
-    container_network::apply_default(&mut job, None);
+    crate::pipeline::set_task_defaults(&mut job, true);
+    container_network::apply_default(&mut job);
     canonical::canonicalize(&mut job);
     job
 }

@@ -5,7 +5,7 @@ use floe_model::{
     Job, Timestamp,
     ids::{DEFAULT_NODE_POOL, DEFAULT_REGION},
 };
-use floe_state::{State, tenancy::TENANCY};
+use floe_state::State;
 
 /// Defaults the job's region to the cluster's, and its node pool to the namespace's. Runs before the job's other defaults.
 pub(crate) fn fill_defaults(job: &mut Job, state: &State, region: &str) -> Result<(), String> {
@@ -17,7 +17,7 @@ pub(crate) fn fill_defaults(job: &mut Job, state: &State, region: &str) -> Resul
     }
     // A job stored with region "global" keeps it, so that resubmitting the job unchanged creates no new version.
     let keeps_default = state.job(&job.key()).is_some_and(|stored| stored.region == DEFAULT_REGION);
-    if state.cluster_version() >= TENANCY && !keeps_default {
+    if !keeps_default {
         region.clone_into(&mut job.region);
     }
     if let Some(namespace) = state.namespace(&job.namespace).filter(|_| job.node_pool.is_empty()) {

@@ -2,7 +2,7 @@
 
 use floe_model::{
     Job, Namespace, Task, Value,
-    container::compose::{COMPOSE_SINCE, has_compose_settings},
+    container::compose::has_compose_settings,
     phrase::Phrase,
     upload::{IMAGE_REGISTRY, Upload, UploadKind, UploadRef, digest_hex, is_valid_tag, require_architecture},
 };
@@ -42,9 +42,6 @@ fn pin_files(task: &mut Task, namespace: &Namespace, state: &State) -> Result<Ve
             Value::Array(items) => items,
             single => std::slice::from_mut(single),
         }
-    }
-    if (1..COMPOSE_SINCE).contains(&state.cluster_version()) {
-        return Err(format!("compose and subpath need cluster version {COMPOSE_SINCE}: upgrade all servers first"));
     }
     let mounts = task.config.iter_mut().filter(|(key, _)| ["mount", "mounts"].contains(&key.as_str())).flat_map(|(_, value)| blocks(value));
     let mut missing = Vec::new();

@@ -296,9 +296,6 @@ impl ApiClient {
                 Err(error) if error.is_in_doubt() => in_doubt = Some(error),
                 // This attempt was not accepted, but an earlier one may still be applied.
                 Err(error) if in_doubt.is_some() && error.is_inconclusive() => {}
-                Err(error) if error.is_ahead_of_cluster() && in_doubt.is_none() => {
-                    return self.send(method, path, query, body, Some(RESPONSE_TIMEOUT)).await;
-                }
                 result => return result,
             }
             if attempt < WRITE_ATTEMPTS {

@@ -1,7 +1,7 @@
-//! The state of an upgrade, and the old behaviours that remain.
+//! The state of an upgrade.
 
 use crate::types::VolumeLocation;
-use floe_model::{Namespace, behaviour::Behaviour};
+use floe_model::Namespace;
 
 floe_model::wire! {
     /// The cluster version, and the versions that the servers support.
@@ -15,8 +15,8 @@ floe_model::wire! {
         "OutdatedServers" outdated_servers: Vec<String>,
         /// The names of the nodes whose client runs an earlier release than the server that responds.
         "OutdatedClients" outdated_clients: Vec<String>,
-        /// The old behaviours that the cluster or its jobs have.
-        "OldBehaviours" old_behaviours: Vec<OldBehaviour>,
+        /// What the cluster keeps from an earlier version until its operator acts, each with the action.
+        "Warnings" warnings: Vec<String>,
         /// The volumes without a `backup` block, which are backed up once the upgrade is final. It has those that the token may list.
         "JoiningVolumes" joining_volumes: Vec<JoiningVolume>,
     }
@@ -34,32 +34,6 @@ floe_model::wire! {
         "SizeBytes" size_bytes: Option<u64>,
     }
 
-    /// A behaviour of an earlier release that is still in force.
-    #[non_exhaustive]
-    pub struct OldBehaviour {
-        /// Its name in the upgrade notes.
-        "Name" name: String,
-        /// What keeps it: `format` until the upgrade is final, `cluster` for good, or `job`. The CLI adds those of `script`.
-        "Scope" scope: String,
-        /// The cluster version that changed it.
-        "Since" since: u32,
-        /// What happens, in one sentence.
-        "Description" description: String,
-        /// For the scope `job`, how many jobs have it, without stopped jobs and runs.
-        "Jobs" jobs: usize,
-    }
-}
-
-impl From<Behaviour> for OldBehaviour {
-    fn from(behaviour: Behaviour) -> Self {
-        Self {
-            name: behaviour.name().to_owned(),
-            scope: behaviour.scope().name().to_owned(),
-            since: behaviour.since(),
-            description: behaviour.old().to_owned(),
-            jobs: 0,
-        }
-    }
 }
 
 impl UpgradeStatus {

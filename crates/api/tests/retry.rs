@@ -58,22 +58,6 @@ async fn lost_and_in_doubt_writes_retry_with_same_token() {
 }
 
 #[tokio::test]
-async fn write_to_older_cluster_is_resent_without_token() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = ApiClient::new(&listener.local_addr().unwrap().to_string(), None, None).unwrap();
-    let agent = tokio::spawn(async move {
-        let (mut first, _) = listener.accept().await.unwrap();
-        assert!(read_token(&mut first).await.is_some());
-        respond_with_reason(first, "500 Internal Server Error", "ahead-of-cluster", "propose register-job: too early").await;
-        let (mut second, _) = listener.accept().await.unwrap();
-        assert!(read_token(&mut second).await.is_none());
-        respond(second, "200 OK", "{}").await;
-    });
-    client.register_job(&JobRegisterRequest::default()).await.unwrap();
-    agent.await.unwrap();
-}
-
-#[tokio::test]
 async fn error_message_alone_does_not_cause_retry() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = ApiClient::new(&listener.local_addr().unwrap().to_string(), None, None).unwrap();

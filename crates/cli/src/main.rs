@@ -14,7 +14,6 @@ mod agent;
 mod args;
 mod argv;
 mod commands;
-mod compat;
 mod files;
 mod output;
 #[cfg(test)]

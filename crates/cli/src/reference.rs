@@ -5,7 +5,6 @@ mod advice;
 mod agent;
 mod cli;
 mod metrics;
-mod upgrades;
 
 use std::{
     fs,

@@ -97,13 +97,7 @@ pub(crate) fn secrets_in(found: &Found) -> Vec<String> {
             ["/data", "/auth/client_token", "/wrap_info/token"].iter().filter_map(|part| response.pointer(part)).flat_map(leaves).collect()
         }
         Found::Secret(data, _) => leaves(data),
-        Found::Absent
-        | Found::VariablePaths(_)
-        | Found::Service(_)
-        | Found::Services(_)
-        | Found::File(_)
-        | Found::Key(_)
-        | Found::Tree(_) => Vec::new(),
+        Found::Absent | Found::Service(_) | Found::Services(_) | Found::File(_) | Found::Key(_) | Found::Tree(_) => Vec::new(),
     }
 }
 

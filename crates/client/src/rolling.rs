@@ -57,8 +57,6 @@ pub(crate) async fn wait_for_slot(link: Link, alloc: AllocId, task: String, even
                 send(&events, Event::Templates(task.clone(), TemplateEvent::Message(message))).await;
             }
             Ok(_) => {}
-            // Older servers do not coordinate changes.
-            Err(LinkError::NotSupportedYet { .. }) => return,
             Err(error) => tracing::debug!(%alloc, %error, "failed to request a rolling change slot"),
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -78,8 +78,6 @@ pub struct Facts {
     pub variables: BTreeMap<String, StringMap>,
     /// Whether ingress reaches the ports behind a password or allow-list on the loopback address.
     pub guards_on_loopback: bool,
-    /// Whether the node takes `uid`, `gid` and `exec` for a tmpfs.
-    pub has_tmpfs_options: bool,
     /// The templates that every user may read in the running jobs, as the job and the [`template_name`].
     pub open_files: BTreeSet<(String, String)>,
     /// The running jobs whose instances hand over their addresses.

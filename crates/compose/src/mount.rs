@@ -87,7 +87,7 @@ impl Mount {
         let (target, options) = node.str()?.split_once(':').unwrap_or((node.str()?, ""));
         let (mut size, mut mode) = (None, None);
         let mut further = Vec::new();
-        let takes_further = project.input.facts.has_tmpfs_options;
+        let takes_further = project.input.options.checks_node;
         let value = |text: &str| Node { path: node.path.clone(), value: crate::node::Value::Text(crate::node::Text::plain(text)) };
         for option in options.split(',').filter(|option| !["", "rw", "nosuid", "nodev", "noexec"].contains(option)) {
             match option.split_once('=') {

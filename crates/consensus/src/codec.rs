@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use floe_model::msgpack;
-use floe_state::{Command, Stamp, encode::PACKED_ALLOCS};
+use floe_state::{Command, Stamp};
 use floe_store::LogRecord;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -65,15 +65,10 @@ pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> R
     msgpack::from_slice(bytes).map_err(|source| DecodeError::Newer { what, source })
 }
 
-/// Encodes a command for a cluster of this version.
-pub(crate) fn encode_command(command: &mut Command, cluster_version: u32) -> Result<Vec<u8>, EncodeError> {
-    let encoded = if cluster_version >= PACKED_ALLOCS {
-        command.pack();
-        msgpack::to_stored(command)
-    } else {
-        msgpack::to_vec(command)
-    };
-    encoded.map_err(|error| EncodeError { what: "command", source: serde::ser::Error::custom(error) })
+/// Encodes a command.
+pub(crate) fn encode_command(command: &mut Command) -> Result<Vec<u8>, EncodeError> {
+    command.pack();
+    msgpack::to_stored(command).map_err(|error| EncodeError { what: "command", source: serde::ser::Error::custom(error) })
 }
 
 /// Decodes the output of [`encode_command`], which another server has forwarded.

@@ -17,8 +17,8 @@ pub(crate) struct PreparedCommand {
 }
 
 impl PreparedCommand {
-    pub(crate) fn new(mut command: Command, cluster_version: u32) -> Result<Self, EncodeError> {
-        let bytes = codec::encode_command(&mut command, cluster_version)?.into();
+    pub(crate) fn new(mut command: Command) -> Result<Self, EncodeError> {
+        let bytes = codec::encode_command(&mut command)?.into();
         Ok(Self { command, bytes })
     }
 
@@ -86,25 +86,24 @@ mod tests {
     #[test]
     fn encoding_matches_that_of_a_whole_entry() {
         let stamp = Stamp { now: Timestamp(-7), seed: (u64::MAX, 1) };
-        let encoded = EncodedCommand::new(stamp, &PreparedCommand::new(command(), 0).unwrap()).unwrap();
+        let encoded = EncodedCommand::new(stamp, &PreparedCommand::new(command()).unwrap()).unwrap();
         let entry = Entry { stamp, command: command() };
         assert_eq!(encoded.record().split_first().unwrap().1, rmp_serde::to_vec_named(&entry).unwrap());
         assert_eq!(encoded.decode(1).unwrap(), entry);
     }
 
     #[test]
-    fn allocations_are_packed_only_from_cluster_version_14() {
+    fn allocations_are_packed_and_the_plain_form_still_decodes() {
         let task_states = [("t".to_owned(), floe_model::alloc::TaskState::default())].into();
         let report = Command::UpdateAllocs { updates: vec![floe_model::alloc::AllocUpdate { task_states, ..Default::default() }] };
-        let [old, new] = [13, 14].map(|version| PreparedCommand::new(report.clone(), version).unwrap().bytes);
-        assert_eq!(old, rmp_serde::to_vec_named(&report).unwrap());
+        let [old, new] = [rmp_serde::to_vec_named(&report).unwrap().into(), PreparedCommand::new(report.clone()).unwrap().bytes];
         assert!(new.len() < old.len());
         assert_eq!([old, new].map(|bytes| PreparedCommand::from_bytes(bytes).unwrap().command), [report.clone(), report]);
     }
 
     #[test]
     fn record_overhead_covers_any_stamp() {
-        let command = PreparedCommand::new(command(), 0).unwrap();
+        let command = PreparedCommand::new(command()).unwrap();
         for (now, seed) in [(i64::MIN, (u64::MAX, u64::MAX)), (i64::MAX, (0, u64::MAX)), (0, (0, 0))] {
             let encoded = EncodedCommand::new(Stamp { now: Timestamp(now), seed }, &command).unwrap();
             assert!(encoded.record().len() <= command.bytes.len() + codec::RECORD_OVERHEAD);
@@ -113,7 +112,7 @@ mod tests {
 
     #[test]
     fn only_command_payloads_deserialize() {
-        let encoded = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(command(), 0).unwrap()).unwrap();
+        let encoded = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(command()).unwrap()).unwrap();
         let sent = codec::encode("wish", &encoded).unwrap();
         assert_eq!(codec::decode::<EncodedCommand>("wish", &sent).unwrap(), encoded);
         for payload in [&[][..], &[0], &[2, 0x80]] {

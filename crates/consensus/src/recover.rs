@@ -163,7 +163,7 @@ impl LogSummary {
         let membership = Membership::new(vec![BTreeSet::from([self.id.clone()])], BTreeMap::from([(self.id.clone(), address)]));
         let mut payloads = vec![Payload::Membership(membership.map_err(|e| unwritable(&e))?)];
         for id in revoked {
-            let command = PreparedCommand::new(Command::RefuseAgent { id: id.as_str().to_owned() }, 0);
+            let command = PreparedCommand::new(Command::RefuseAgent { id: id.as_str().to_owned() });
             let encoded = command.and_then(|command| EncodedCommand::new(stamp, &command));
             payloads.push(Payload::Normal(encoded.map_err(|e| unwritable(&e))?));
         }

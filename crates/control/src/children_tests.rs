@@ -68,7 +68,6 @@ fn state_with_parent(periodic: Option<PeriodicConfig>, parameterized_job: Option
     apply(&mut state, Command::SetClusterVersion { version: CLUSTER_VERSION });
     let job = Job { id: "p".into(), namespace: "default".into(), job_type: JobType::Batch, periodic, parameterized_job, ..Job::default() };
     let command = Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None });
-    assert_eq!(command.since(), 13);
     apply(&mut state, command);
     state
 }
@@ -85,12 +84,6 @@ fn set_evals(state: &mut State, status: EvalStatus) {
 /// The launches that a newly elected leader proposes.
 fn due(state: &State, now: &str) -> Vec<Command> {
     Launcher::new(state).due(at(now), at(now))
-}
-
-#[test]
-fn batch_and_tenancy_commands_wait_for_version_13() {
-    let tenancy = Command::Tenancy(Box::new(floe_state::tenancy::TenancyChange::DeleteNamespace("a".into())));
-    assert_eq!((dispatch().since(), tenancy.since()), (13, 13));
 }
 
 #[test]

@@ -1,10 +1,7 @@
 //! Detects steps (jumps) of the leader's wall clock, and decides when the timers stored in the state must be adjusted.
 
 use floe_model::{Nanos, Timestamp};
-use floe_state::{
-    Command, State,
-    clock::{CLOCK_STEPS, TOLERANCE},
-};
+use floe_state::{Command, State, clock::TOLERANCE};
 
 /// How long deadline enforcement pauses after a forward clock step, so that the timer adjustment can be committed first.
 const ENFORCEMENT_PAUSE: Nanos = Nanos::from_secs(5);
@@ -30,13 +27,13 @@ pub enum ClockChange {
 }
 
 impl ClockChange {
-    /// Returns the command that adjusts the timers, or `None` if the cluster version does not support it yet.
-    pub fn command(self, view: &State) -> Option<Command> {
+    /// Returns the command that adjusts the timers.
+    pub fn command(self) -> Command {
         let forward = match self {
             ClockChange::Stepped(by) => by.max(Nanos::ZERO),
             ClockChange::Behind => Nanos::ZERO,
         };
-        (view.cluster_version() >= CLOCK_STEPS).then_some(Command::AdjustTimers { forward })
+        Command::AdjustTimers { forward }
     }
 }
 

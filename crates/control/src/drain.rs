@@ -17,7 +17,7 @@ use floe_model::{
 };
 use floe_state::{
     Command, State,
-    drain::{DrainChange, ELIGIBLE_AFTER_KEY, ELIGIBLE_AFTER_SINCE, has_migration_eval, is_past_deadline},
+    drain::{DrainChange, ELIGIBLE_AFTER_KEY, has_migration_eval, is_past_deadline},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -53,17 +53,17 @@ pub fn steps(view: &State, now: Timestamp) -> Vec<Command> {
     if !drained.is_empty() {
         commands.push(DrainChange::Complete { nodes: drained });
     }
-    for node in view.nodes().filter(|node| is_abandoned(view, node, now)) {
+    for node in view.nodes().filter(|node| is_abandoned(node, now)) {
         commands.push(DrainChange::SetEligible { node: node.id.clone(), eligible: true });
     }
     commands.into_iter().map(|change| Command::Drain(Box::new(change))).collect()
 }
 
 /// Whether the caller that drained the node has not made it eligible within the time that it stated.
-pub fn is_abandoned(view: &State, node: &Node, now: Timestamp) -> bool {
+pub fn is_abandoned(node: &Node, now: Timestamp) -> bool {
     let Some(drain) = node.last_drain.as_ref().filter(|drain| drain.status == DrainStatus::Complete) else { return false };
     let Some(Ok(limit)) = drain.meta.get(ELIGIBLE_AFTER_KEY).map(|text| Nanos::parse(text)) else { return false };
-    view.cluster_version() >= ELIGIBLE_AFTER_SINCE && drain.updated_at.plus(limit) <= now
+    drain.updated_at.plus(limit) <= now
 }
 
 fn job_type(alloc: &Allocation) -> JobType {

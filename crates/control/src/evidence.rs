@@ -2,7 +2,7 @@
 
 use crate::garbage::BATCH_SIZE;
 use floe_model::{AllocId, Allocation, EvalId, Job, JobKey, JobStatus, Nanos, Timestamp};
-use floe_state::{Command, State, retained::RETAINED_ALLOCS};
+use floe_state::{Command, State};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,7 @@ impl<'a> Evidence<'a> {
     /// Chooses the newest failures that are younger than `period`.
     pub(crate) fn choose(view: &'a State, now: Timestamp, period: Nanos) -> Self {
         let mut evidence = Evidence { view, allocs: BTreeSet::new(), jobs: BTreeSet::new() };
-        if period <= Nanos::ZERO || view.cluster_version() < RETAINED_ALLOCS {
+        if period <= Nanos::ZERO {
             return evidence;
         }
         let mut failures: Vec<_> = view.allocs().filter(|a| a.ended_in_failure() && now < Timestamp(a.modify_time).plus(period)).collect();

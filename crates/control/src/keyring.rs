@@ -98,9 +98,8 @@ pub fn steps(state: &State, local: &LocalKeys<'_>, now: Timestamp, config: Confi
 
 /// The active and prepublished root keys that have no signing key for workload identities yet.
 pub fn without_signing_key(state: &State) -> impl Iterator<Item = &KeyId> {
-    let is_supported = state.cluster_version() >= floe_model::identity::SINCE_VERSION;
     let signs = |state: KeyState| matches!(state, KeyState::Active | KeyState::Prepublished { .. });
-    state.root_keys().filter(move |key| is_supported && signs(key.state) && key.signing.is_none()).map(|key| &key.id)
+    state.root_keys().filter(move |key| signs(key.state) && key.signing.is_none()).map(|key| &key.id)
 }
 
 fn publish_time(key: &WrappedKey) -> Option<Timestamp> {

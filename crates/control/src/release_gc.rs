@@ -1,6 +1,5 @@
 //! Garbage collection of the releases of apps that no longer have a job.
 
-use floe_model::app::APPS_SINCE;
 use floe_state::{
     Command, State,
     apps::AppChange,
@@ -12,9 +11,6 @@ const KEPT_APPS: usize = 20;
 
 /// Of the others, one with a name of its own or with data keeps its latest release, which still guards both.
 pub(crate) fn collect(view: &State) -> Vec<Command> {
-    if view.cluster_version() < APPS_SINCE {
-        return Vec::new();
-    }
     let mut gone = Vec::new();
     for app in view.apps().into_iter().filter(|app| view.members(app).is_empty()) {
         if let Some(latest) = view.latest_release(&app.namespace, &app.name).filter(|latest| !latest.is_running()) {

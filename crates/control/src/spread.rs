@@ -2,8 +2,8 @@
 
 use crate::what_if;
 use floe_model::{
-    AllocClientStatus, Allocation, Job, JobType, Nanos, TaskGroup, Timestamp, behaviour::Behaviour, data_volume::DataVolume,
-    health::Condition, survival::SPREAD_KEY,
+    AllocClientStatus, Allocation, Job, JobType, Nanos, TaskGroup, Timestamp, data_volume::DataVolume, health::Condition,
+    survival::SPREAD_KEY,
 };
 use floe_state::{Command, State};
 
@@ -22,11 +22,11 @@ fn is_without_data(job: &Job, group: &TaskGroup) -> bool {
     DataVolume::all(job, group, "[0]").is_empty() && group.ephemeral_disk.as_ref().is_none_or(|disk| disk.sticky != Some(true))
 }
 
-/// Whether the leader moves the group's instances apart by itself. Without the key, it does so for the sites of apps in new clusters.
-pub fn is_automatic(state: &State, job: &Job, group: &TaskGroup) -> bool {
+/// Whether the leader moves the group's instances apart by itself. Without the key, it does so for the sites of apps.
+pub fn is_automatic(job: &Job, group: &TaskGroup) -> bool {
     match group.meta.get(SPREAD_KEY).or(job.meta.get(SPREAD_KEY)) {
         Some(value) => value == "true",
-        None => is_site(group) && job.app().is_some() && !state.keeps_old(Behaviour::SpreadSites),
+        None => is_site(group) && job.app().is_some(),
     }
 }
 
@@ -58,7 +58,7 @@ pub fn due(state: &State, now: Timestamp) -> Vec<&Allocation> {
     let groups =
         state.jobs().filter(|job| job.job_type == JobType::Service).flat_map(|job| job.task_groups.iter().map(move |group| (job, group)));
     groups
-        .filter(|(job, group)| group.count() > 1 && is_automatic(state, job, group))
+        .filter(|(job, group)| group.count() > 1 && is_automatic(job, group))
         .filter(|(job, group)| !state.allocs_of_job(&job.key()).any(|alloc| alloc.task_group == group.name && is_recent(alloc)))
         .filter_map(|(job, group)| movable(state, job, group, now))
         .collect()

@@ -202,7 +202,7 @@ impl Case<'_> {
     fn way_apart(&self, job: &Job, group: &TaskGroup) -> String {
         match spread::movable(self.before, job, group, self.now) {
             _ if group.count() < 2 => format!("give group {:?} count = 2", group.name),
-            Some(_) if spread::is_automatic(self.before, job, group) => "nothing: the leader moves one instance".to_owned(),
+            Some(_) if spread::is_automatic(job, group) => "nothing: the leader moves one instance".to_owned(),
             Some(alloc) => format!(
                 "set meta.\"{}\" = \"true\" in the job, or move one now: floe alloc stop -namespace {} {}",
                 SPREAD_KEY,

@@ -2,8 +2,6 @@
 //!
 //! Servers parse them at job registration if they contain no `${...}`; the node parses them again after interpolation.
 
-pub use crate::deprecated::artifact::*;
-
 use crate::{StringMap, report::quoted};
 use percent_encoding::percent_decode_str;
 

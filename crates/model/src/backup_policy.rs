@@ -1,17 +1,11 @@
 //! A group's `backup` block: which volumes are backed up, when, how consistently, and for how long the backups are kept.
 
-use crate::{Nanos, TaskGroup, app::mount_targets, behaviour::Behaviour, data_volume::DataVolume, job::PeriodicConfig, report::quoted};
+use crate::{Nanos, TaskGroup, app::mount_targets, data_volume::DataVolume, job::PeriodicConfig, report::quoted};
 
 /// The attribute of nodes that search a volume for databases before a live backup.
 pub const INSPECTION_ATTRIBUTE: &str = "volumes.inspection";
-/// The cluster version that introduces `backup` blocks, volume operations and holds.
-pub const VOLUME_BACKUPS_SINCE: u32 = Behaviour::VolumeBackups.since();
-/// The cluster version that introduces dumps, drills, undoing a restore, and named volumes with several writers.
-pub const DATABASES_SINCE: u32 = Behaviour::Databases.since();
 /// The attribute of nodes that run the steps of dumps and drills, and keep what a restore replaces.
 pub const DATABASES_ATTRIBUTE: &str = "volumes.dumps";
-/// The cluster version that introduces backups of CSI volumes, and dumps by the image that a database is upgraded to.
-pub const CSI_BACKUPS_SINCE: u32 = Behaviour::CsiBackups.since();
 /// The attribute of nodes that probe a `backup` block, dump with another image's tools, and mount a CSI volume for an operation.
 pub const PROBES_ATTRIBUTE: &str = "volumes.probes";
 /// The kind of a dump that no preset has made.
@@ -191,12 +185,6 @@ impl BackupPolicy {
 }
 
 impl crate::Job {
-    /// Whether the job needs [`CSI_BACKUPS_SINCE`].
-    pub fn backs_up_csi_volumes(&self) -> bool {
-        let covers_csi = |group: &TaskGroup| group.backup.iter().flat_map(|block| block.covered(group, "")).any(|volume| volume.is_csi);
-        self.task_groups.iter().any(|group| group.has_csi_volumes() && covers_csi(group))
-    }
-
     /// Whether the job needs [`DATABASES_SINCE`].
     pub fn uses_database_features(&self) -> bool {
         self.task_groups.iter().any(|group| group.backup.as_ref().is_some_and(BackupPolicy::uses_scratch))

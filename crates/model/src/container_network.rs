@@ -34,33 +34,12 @@ fn group_mode(group: &TaskGroup) -> NetworkMode<'_> {
     group.network().map_or(NetworkMode::Host, NetworkResource::network_mode)
 }
 
-/// Whether the result of [`apply_default`] depends on the stored version of the job.
-pub fn relies_on_default(job: &Job) -> bool {
-    job.task_groups.iter().any(|group| has_no_network_config(group) && group.tasks.iter().any(uses_default))
-}
-
 /// Gives containers without a network mode their own network, and returns warnings. Runs before the job is canonicalized.
-///
-/// If the `stored` version of a group runs such a container on the host network, the group stays on it. Jobs that are managed from job
-/// files are resubmitted after every upgrade, and must not lose their listening ports.
-pub fn apply_default(job: &mut Job, stored: Option<&Job>) -> Vec<String> {
-    let mut warnings: Vec<String> = job.task_groups.iter_mut().flat_map(legacy_network::upgrade).collect();
-    job.task_groups.iter_mut().filter(|group| group.nomad_defaults).for_each(bridge_containers);
+pub fn apply_default(job: &mut Job) -> Vec<String> {
+    let warnings = job.task_groups.iter_mut().flat_map(legacy_network::upgrade).collect();
+    job.task_groups.iter_mut().for_each(bridge_containers);
     job.task_groups.iter_mut().for_each(bridge_for_port_maps);
-    for group in job.task_groups.iter_mut().filter(|group| has_no_network_config(group) && !group.tasks.is_empty()) {
-        let keeps_host = stored.and_then(|job| job.group(&group.name)).is_some_and(|old| {
-            old.networks.len() == group.networks.len() && group_mode(old) == NetworkMode::Host && old.tasks.iter().any(uses_default)
-        });
-        if keeps_host && group.tasks.iter().any(uses_default) {
-            warnings.push(format!(
-                "group {:?} keeps the node's network, as in the registered version of this job; in a new job its containers would get their own. \
-                 Set network_mode = \"host\" or \"bridge\" in the config of each container task",
-                group.name
-            ));
-        } else {
-            assign_default_mode(group);
-        }
-    }
+    job.task_groups.iter_mut().filter(|group| has_no_network_config(group) && !group.tasks.is_empty()).for_each(assign_default_mode);
     warnings
 }
 
@@ -220,13 +199,11 @@ mod tests {
             (json!([]), "docker:none", &[true]),
             (json!([]), "docker raw_exec docker:host oci", &[true, false, false, false]),
             (json!([{"Mode": "host"}]), "docker", &[false]),
-            (json!([{"DynamicPorts": [{"Label": "a"}]}]), "docker", &[false]),
+            (json!([{"DynamicPorts": [{"Label": "a"}]}]), "docker", &[true]),
         ] {
-            let (mut first, mut second) = (job(networks.clone(), tasks), job(networks, tasks));
-            apply_default(&mut first, None);
+            let mut first = job(networks, tasks);
+            apply_default(&mut first);
             assert_eq!(isolated(&first), want, "{tasks}");
-            assert!(apply_default(&mut second, Some(&first)).is_empty());
-            assert_eq!(first, second, "submitting {tasks} again changes nothing");
         }
     }
 
@@ -243,19 +220,8 @@ mod tests {
             let mut job = job(json!([{"Mode": mode, "DynamicPorts": [{"Label": "a"}]}]), tasks);
             job.task_groups[0].nomad_defaults = true;
             job.task_groups[0].tasks[0].config.extend(lists_port.then(|| ("ports".to_owned(), json!(["a"]))));
-            apply_default(&mut job, None);
+            apply_default(&mut job);
             assert_eq!(isolated(&job), want, "{mode} {tasks}");
         }
-    }
-
-    #[test]
-    fn stored_job_keeps_host_network_until_it_sets_a_mode() {
-        let stored = job(json!([]), "docker");
-        let mut again = stored.clone();
-        assert_eq!(apply_default(&mut again, Some(&stored)).len(), 1);
-        assert_eq!(again, stored);
-        let mut moved = job(json!([]), "docker:bridge");
-        assert!(apply_default(&mut moved, Some(&stored)).is_empty());
-        assert_eq!(group_mode(&moved.task_groups[0]), NetworkMode::Bridge);
     }
 }

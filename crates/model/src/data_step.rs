@@ -2,12 +2,8 @@
 
 use crate::{
     Job, JobId, Timestamp,
-    behaviour::Behaviour,
     volume_operation::{DataOperation, VolumeRef},
 };
-
-/// The cluster version from which releases have these steps, and place their new volumes.
-pub const DATA_STEPS_SINCE: u32 = Behaviour::DataSteps.since();
 
 string_enum! {
     /// What a step does.

@@ -10,7 +10,7 @@ use crate::{
         compose::{Compose, volume_mounts, volume_option},
         config_strings, image_setting, is_valid_name,
         network_volume::is_network_volume,
-        requirements::{has_owned_volumes, is_volume},
+        requirements::is_volume,
     },
     csi::{CSI, CsiUse},
     host_volume::{AccessMode, VolumeClaim},
@@ -128,15 +128,7 @@ impl fmt::Display for DataVolume {
     }
 }
 
-/// The cluster version from which jobs may have what [`has_owned_volumes`] finds.
-pub const OWNED_VOLUMES_SINCE: u32 = 17;
-
-impl Job {
-    /// Whether the job needs [`OWNED_VOLUMES_SINCE`].
-    pub fn has_owned_volumes(&self) -> bool {
-        self.task_groups.iter().flat_map(|group| &group.tasks).any(has_owned_volumes)
-    }
-}
+impl Job {}
 
 /// Whether a mount declares that its named volume may have several writers.
 pub fn is_shared_mount(mount: &Value) -> bool {

@@ -8,8 +8,6 @@
 //! A job's owner is recorded in its metadata under [`OWNER_KEY`]. An owner never changes or stops a job that it did not declare. Each step
 //! carries the modify index that it was planned at, so it is rejected if the job has changed since.
 
-pub use crate::deprecated::declared::*;
-
 use crate::{Job, JobId, StringMap};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,5 @@
 //! `depends_on`: groups that wait for other groups or jobs.
 
-pub use crate::deprecated::dependency::*;
-
 use crate::{Job, report::quoted};
 use std::{collections::BTreeSet, fmt};
 

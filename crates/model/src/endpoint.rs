@@ -1,7 +1,5 @@
 //! Resolves the address and port of a service.
 
-pub use crate::deprecated::endpoint::*;
-
 use crate::{
     Allocation, Node, TaskGroup,
     host_network::current_address,

@@ -3,7 +3,6 @@
 use crate::{
     Job, Nanos, Task, TaskGroup, Value,
     backup_policy::{BackupPolicy, Database},
-    behaviour::Behaviour,
     console::equals,
     container::config_strings,
     data_directory,
@@ -14,8 +13,6 @@ use crate::{
     service::{Service, ServiceCheck, requirements::group_services},
 };
 
-/// The cluster version that introduces role checks, `failover` blocks and archives.
-pub const FAILOVER_SINCE: u32 = Behaviour::Failover.since();
 /// The attribute of nodes that know role checks and `failover` blocks.
 pub const FAILOVER_ATTRIBUTE: &str = "floe.failover";
 /// The attribute of nodes that have a store for archives.

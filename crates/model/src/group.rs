@@ -1,8 +1,8 @@
 //! Task groups: tasks that run together on one node, and their policies.
 
 use crate::{
-    StringMap, Task, behaviour::Behaviour, consul::Consul, job::ScalingPolicy, network::NetworkResource, service::Service,
-    task::LifecycleHook, time::Nanos, validate::MAX_JOB_COUNT, volume::VolumeRequest,
+    StringMap, Task, consul::Consul, job::ScalingPolicy, network::NetworkResource, service::Service, task::LifecycleHook, time::Nanos,
+    validate::MAX_JOB_COUNT, volume::VolumeRequest,
 };
 use std::collections::BTreeMap;
 
@@ -150,10 +150,6 @@ wire! {
 
 /// Default ephemeral disk size, in MiB.
 pub const DEFAULT_EPHEMERAL_DISK_MB: i64 = 300;
-/// The first cluster version in which jobs record that a disk size is the default.
-pub const DEFAULT_DISK_SINCE: u32 = Behaviour::DefaultDisk.since();
-/// The first cluster version in which new groups get [`TaskGroup::nomad_defaults`].
-pub const NOMAD_DEFAULTS_SINCE: u32 = Behaviour::TaskDefaults.since();
 
 impl TaskGroup {
     /// The desired number of allocations; one by default.

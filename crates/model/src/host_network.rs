@@ -4,15 +4,12 @@
 
 use crate::{
     Allocation, Node,
-    behaviour::Behaviour,
     container::compose::{COMPOSE_ATTRIBUTE, LOOPBACK_NETWORK},
     network::{DEFAULT_HOST_NETWORK, NetworkMode, NetworkResource, PortMapping},
     node::RPC_ADDRESS_ATTRIBUTE,
 };
 use std::net::{IpAddr, SocketAddr};
 
-/// The first cluster version whose schedulers read the addresses and reserved ports of host networks.
-pub const HOST_NETWORKS_SINCE: u32 = Behaviour::HostNetworks.since();
 /// Node attribute: `false` if ports of the default host network are mapped on its address only. Older clients omit it and map on all addresses.
 pub const BIND_WILDCARD: &str = "network.bind_wildcard";
 /// Node attribute: why bridge networking does not work, with the fix. One problem per line; absent on a healthy node.

@@ -2,8 +2,6 @@
 //!
 //! Static host volumes from a node's configuration have no state row and no ID: the node just reports them.
 
-pub use crate::deprecated::host_volume::*;
-
 use crate::{
     AllocId, Allocation, Job, JobId, JobKey, Namespace, NodeId, StringMap, VolumeId,
     group::Constraint,

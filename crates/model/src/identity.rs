@@ -2,13 +2,10 @@
 
 use crate::{
     AllocId, Allocation, Job, Nanos, Node, StringMap, Task, Timestamp,
-    behaviour::Behaviour,
     task::{Vault, WorkloadIdentity},
 };
 use serde::{Deserialize, Serialize};
 
-/// The first cluster version that supports signing keys and workload policies.
-pub const SINCE_VERSION: u32 = Behaviour::WorkloadIdentity.since();
 /// Node attribute set by clients that can provide tasks with identity tokens and secrets.
 pub const NODE_ATTRIBUTE: &str = "floe.workload_identity";
 /// The default name of an `identity` block.

@@ -1,7 +1,6 @@
 //! The stored form of the keyring: wrapped root keys, and data encrypted with them. No type here holds a plaintext key, or a secret that
 //! could decrypt a key.
 
-use crate::behaviour::Behaviour;
 use serde::{Deserialize, Serialize};
 
 id! {
@@ -31,9 +30,6 @@ pub struct Wrapped {
     #[serde(with = "bytes")]
     pub bytes: Vec<u8>,
 }
-
-/// The first cluster version in which a rotation can choose the [`SigningAlgorithm`].
-pub const SIGNING_ALGORITHMS_SINCE: u32 = Behaviour::SigningAlgorithms.since();
 
 string_enum! {
     /// The JOSE algorithm that signs workload identities.

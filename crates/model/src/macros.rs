@@ -61,9 +61,6 @@ macro_rules! string_enum {
             pub const ALL: &'static [$name] = &[$name::$first $(, $name::$variant)*];
             /// The wire strings of all variants, in the same order.
             pub const NAMES: &'static [&'static str] = &[$first_text $(, $text)*];
-            /// The former name of `NAMES`.
-            #[deprecated = "use `NAMES`"]
-            pub const WORDS: &'static [&'static str] = Self::NAMES;
             /// The variant's wire string.
             pub const fn as_str(self) -> &'static str { match self { $name::$first => $first_text $(, $name::$variant => $text)* } }
         }

@@ -1,9 +1,7 @@
 //! Multiregion jobs: each region's copy of a job, and the rollout strategy across regions.
 
-use crate::{Deployment, Job, JobType, behaviour::Behaviour, deployment::DeploymentStatus, job::Multiregion};
+use crate::{Deployment, Job, JobType, deployment::DeploymentStatus, job::Multiregion};
 
-/// The cluster version from which jobs may have a `multiregion` block.
-pub const MULTIREGION_SINCE: u32 = Behaviour::Multiregion.since();
 /// Maximum number of regions per job.
 pub const MAX_JOB_REGIONS: usize = 32;
 

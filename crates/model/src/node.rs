@@ -1,10 +1,7 @@
 //! The node: a machine that runs allocations.
 
-pub use crate::deprecated::node::*;
-
 use crate::{
     NodeId, StringMap,
-    behaviour::Behaviour,
     group::{Affinity, Constraint},
     network::{DEFAULT_MAX_DYNAMIC_PORT, DEFAULT_MIN_DYNAMIC_PORT, NetworkResource},
     resources::Amounts,
@@ -258,8 +255,6 @@ pub fn privileged_attribute(driver: &str) -> String {
 pub const STORAGE_PROBLEM: &str = "unique.storage.problem";
 /// The attribute of a node, and the tag of a server, that says how a timed write to its data directory has failed.
 pub const STORAGE_FAULT: &str = "unique.storage.fault";
-/// The first cluster version in which a node with a [`STORAGE_PROBLEM`] gets no placements.
-pub const STORAGE_PROBLEMS_SINCE: u32 = Behaviour::StorageProblems.since();
 
 /// Maximum number of events kept per node.
 pub const MAX_NODE_EVENTS: usize = 10;
@@ -267,6 +262,17 @@ pub const MAX_NODE_EVENTS: usize = 10;
 impl Node {
     /// True when new work may be placed here.
     pub fn is_schedulable(&self) -> bool {
+        self.is_open() && !self.is_outdated()
+    }
+
+    /// Whether its client is older than the previous release, and so may ignore what a job asks for. Its stated version does not tell,
+    /// because `client.reported_version` overrides that.
+    pub fn is_outdated(&self) -> bool {
+        self.attributes.contains_key("nomad.version") && !self.attributes.contains_key(crate::failover::FAILOVER_ATTRIBUTE)
+    }
+
+    /// Whether its status and its operator allow new work. `apply` reads this, because old logs have placements on outdated nodes.
+    pub fn is_open(&self) -> bool {
         let is_healthy = self.status == NodeStatus::Ready && self.status_description.is_empty();
         is_healthy && self.scheduling_eligibility == SchedulingEligibility::Eligible && !self.drain
     }

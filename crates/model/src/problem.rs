@@ -1,11 +1,6 @@
 //! Problems that the servers report, the silences that suppress their notifications, and queued notifications.
 
-use crate::{AllocId, JobId, Namespace, Timestamp, behaviour::Behaviour};
-
-/// The first cluster version that stores problems, silences and notifications.
-pub const PROBLEMS_SINCE: u32 = Behaviour::Problems.since();
-/// The first cluster version that keeps a notification for some of its recipients.
-pub const PENDING_RECIPIENTS_SINCE: u32 = Behaviour::PendingRecipients.since();
+use crate::{AllocId, JobId, Namespace, Timestamp};
 
 string_enum! {
     /// How urgent a problem is. `critical` means that something is down or data is at risk.

@@ -2,7 +2,6 @@
 
 use crate::{
     EvalId, Job, JobId, JobKey, JobType, Namespace, Nanos, Timestamp,
-    behaviour::Behaviour,
     change::spec_changed,
     data_step::{DataAction, DataStatus, DataStep},
     dependency::{Condition, Dependency},
@@ -11,8 +10,6 @@ use crate::{
     volume_operation::VolumeRef,
 };
 
-/// The cluster version that introduces releases.
-pub const RELEASES_SINCE: u32 = Behaviour::Releases.since();
 /// Maximum length of an app's name, in bytes.
 pub const MAX_APP_BYTES: usize = 64;
 /// The default `max_run_duration` of a new migration.

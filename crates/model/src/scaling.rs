@@ -7,7 +7,6 @@ mod machines;
 mod pool;
 mod window;
 
-pub use crate::deprecated::scaling::*;
 pub use machines::{MAX_POOL_EVENTS, Machine, MachineState, PoolEvent, PoolScaling};
 pub use pool::{HcloudTarget, MAX_MACHINES, PoolMetric, PoolPolicy, Selector, TOKEN_PLACEHOLDER, Target};
 pub use window::{ScheduleWindow, WindowEnd};

@@ -10,7 +10,6 @@ pub mod requirements;
 pub mod routes;
 mod routing;
 
-pub use crate::deprecated::service_modules::*;
 pub use health::{CheckState, CheckStates, CheckStatus};
 pub use interpolation::ServiceValues;
 pub use routing::{DEFAULT_SERVICE_PORT, Routing};

@@ -1,12 +1,9 @@
 //! Service names. An unnamed group service is called `JOB-GROUP`, or `JOB-GROUP-group` (the legacy name) up to cluster version 12. A lookup
 //! of either name also finds the other.
 
-use crate::{Job, behaviour::Behaviour};
-
 const LEGACY_SUFFIX: &str = "-group";
-const NOMAD_NAMES_SINCE: u32 = Behaviour::ServiceNames.since();
 /// From this cluster version on, a service whose interpolated name is invalid is not registered.
-const CHECKED_NAMES_SINCE: u32 = Behaviour::CheckedServiceNames.since();
+const CHECKED_NAMES_SINCE: u32 = 14;
 
 /// Whether a name is valid after interpolation.
 ///
@@ -33,25 +30,6 @@ pub fn aliases(name: &str) -> impl Iterator<Item = String> {
 /// Whether `name` is either default name of the group's services.
 pub fn is_default(name: &str, job: &str, group: &str) -> bool {
     matches!(name.strip_prefix(&format!("{job}-{group}")), Some("" | LEGACY_SUFFIX))
-}
-
-/// Whether a group service of the job has no name.
-pub fn relies_on_default(job: &Job) -> bool {
-    job.task_groups.iter().flat_map(|group| &group.services).any(|service| service.name.is_empty())
-}
-
-/// Gives unnamed services the legacy name in two cases: if the stored job uses it, so that resubmitting an unchanged file changes nothing,
-/// and while the cluster still has older servers.
-pub fn keep_legacy(job: &mut Job, stored: Option<&Job>, cluster_version: u32) {
-    for group in &mut job.task_groups {
-        let has_legacy_name = stored.is_some_and(|stored| {
-            let legacy = format!("{}-{}{LEGACY_SUFFIX}", stored.name, group.name);
-            stored.group(&group.name).is_some_and(|group| group.services.iter().any(|service| service.name == legacy))
-        });
-        if has_legacy_name || (1..NOMAD_NAMES_SINCE).contains(&cluster_version) {
-            group.services.iter_mut().filter(|service| service.name.is_empty()).for_each(|service| "${BASE}".clone_into(&mut service.name));
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Tasks: one process or container, with its configuration.
 
-pub use crate::deprecated::task::*;
-
 use crate::{
     JobType, StringMap, Value,
     consul::Consul,

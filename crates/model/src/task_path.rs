@@ -1,7 +1,5 @@
 //! Paths of templates and artifacts, which are relative to the task's directory even with a leading slash.
 
-pub use crate::deprecated::task_path::*;
-
 /// Entries in the task directory that are reserved for the client.
 pub const RESERVED_ENTRIES: [&str; 2] = ["private", "image"];
 /// The directories that are mounted into every task.

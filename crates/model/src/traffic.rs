@@ -1,11 +1,7 @@
 //! The requests that ingress nodes have served.
 
-use crate::{AllocId, Job, Namespace, Nanos, TaskGroup, Timestamp, behaviour::Behaviour, group::UpdateStrategy, service::routes::services};
+use crate::{AllocId, Job, Namespace, Nanos, TaskGroup, Timestamp, group::UpdateStrategy};
 
-/// The first cluster version with ended problems, `update.max_error_rate`, `ingress.compress` and `ingress.maintenance`.
-pub const TRAFFIC_SINCE: u32 = Behaviour::Traffic.since();
-/// The first cluster version with `update.max_success_drop`, the tolerances of sites, and a record of changed secrets.
-pub const ALARMS_SINCE: u32 = Behaviour::Alarms.since();
 /// The upper bounds of the latency histogram. One more bucket holds the rest.
 pub const LATENCY_BOUNDS_MS: [u32; 13] = [2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000];
 /// A request has timed out if its client leaves after this long without a response.
@@ -200,23 +196,7 @@ fn bucket_of(latency: Nanos) -> usize {
     LATENCY_BOUNDS_MS.partition_point(|bound| Nanos::from_millis((*bound).into()) < latency)
 }
 
-impl Job {
-    /// Whether the job has a field that needs [`ALARMS_SINCE`].
-    pub fn uses_alarm_features(&self) -> bool {
-        let mut updates = self.update.iter().chain(self.task_groups.iter().filter_map(|group| group.update.as_ref()));
-        let mut blocks = services(self).filter_map(|service| service.ingress.as_deref());
-        updates.any(|update| update.max_success_drop.is_some())
-            || blocks.any(|block| block.tolerated_error_rate.is_some() || block.tolerated_latency.is_some())
-    }
-
-    /// Whether the job has a field that needs [`TRAFFIC_SINCE`].
-    pub fn uses_traffic_features(&self) -> bool {
-        let mut updates = self.update.iter().chain(self.task_groups.iter().filter_map(|group| group.update.as_ref()));
-        let mut blocks = services(self).filter_map(|service| service.ingress.as_deref());
-        updates.any(|update| update.max_error_rate.is_some())
-            || blocks.any(|block| block.compress || block.maintenance || !block.maintenance_page.is_empty())
-    }
-}
+impl Job {}
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,6 @@ pub mod driver;
 #[doc(hidden)]
 pub mod names;
 
-pub use crate::deprecated::validate::*;
 pub use driver::{BUILTIN_DRIVERS, has_named_volumes, port_number, runs_images};
 pub use names::SIGNALS;
 

@@ -3,8 +3,6 @@
 
 pub mod kv;
 
-pub use crate::deprecated::variable::*;
-
 use crate::{Namespace, Sealed, StringMap};
 use serde::{Deserialize, Serialize};
 use std::fmt;

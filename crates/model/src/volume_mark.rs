@@ -2,13 +2,10 @@
 
 use crate::{
     HostVolume, JobId, JobKey, Namespace,
-    behaviour::Behaviour,
     ids::{DEFAULT_NAMESPACE, short},
     volume_operation::VolumeRef,
 };
 
-/// The first cluster version that stores marks.
-pub const MARKS_SINCE: u32 = Behaviour::VolumeMarks.since();
 /// The attribute of a node that marks volumes. The node sends it empty. The servers store the index of the last snapshot restore before the
 /// node's report.
 pub const REPORTED_ATTRIBUTE: &str = "unique.volumes.reported";

@@ -3,7 +3,6 @@
 use crate::{
     AllocId, Allocation, JobId, Namespace, NodeId, Timestamp, VolumeId,
     backup_policy::{BackupPolicy, Consistency},
-    behaviour::Behaviour,
     csi::CsiKey,
     ids::short,
     scratch::Scratch,
@@ -16,8 +15,6 @@ pub const STOPPED_BY_HOLD: &str = "stopped because ";
 pub const PAUSED_FOR: &str = "Tasks are paused for ";
 /// The attribute of a node that can pause allocations.
 pub const PAUSE_ATTRIBUTE: &str = "volumes.pause";
-/// The first cluster version in which operations form sets, pause allocations, and wait for them to run again.
-pub const VOLUME_SETS_SINCE: u32 = Behaviour::VolumeSets.since();
 
 /// What the key of a CSI volume has in place of a node, since its backups and its hold follow it to every node.
 const ANY_NODE: &str = "csi";

@@ -81,6 +81,7 @@ kinds! {
     DiskFilling = "disk-filling" in "growth",
     DiskFull = "disk-full" in "disk",
     DiskFailing = "disk-failing" in "writes",
+    ClientOutdated = "client-outdated" in "version",
     ClockSkew = "clock-skew" in "clock",
     LogForwardingFailed = "log-forwarding-failed" in "logs",
     ConsulSyncFailed = "consul-sync-failed" in "consul",

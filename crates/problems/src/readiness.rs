@@ -7,7 +7,7 @@ use crate::{
 };
 use floe_model::{
     Nanos, StringMap, Timestamp,
-    problem::{ObjectType, PROBLEMS_SINCE, Severity, Silence},
+    problem::{ObjectType, Severity, Silence},
 };
 use floe_state::State;
 
@@ -55,9 +55,6 @@ impl Readiness<'_> {
             return Some(format!("only the leader notifies, and {leader} {difference}"));
         }
         let route = self.routes.iter().find(|route| route.receiver == name)?;
-        if self.state.cluster_version() < PROBLEMS_SINCE {
-            return Some("no problem is notified until all servers are upgraded".to_owned());
-        }
         if let Some(unknown) = route.namespaces.iter().find(|namespace| self.state.namespace(namespace).is_none()) {
             return Some(format!("namespace {:?} does not exist", unknown.as_str()));
         }

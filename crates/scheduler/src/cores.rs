@@ -9,8 +9,6 @@ pub(crate) struct CoreRequests<'a> {
     /// Core count by task.
     requests: Vec<(&'a str, usize)>,
     total: usize,
-    /// Some servers are too old to track reserved cores.
-    needs_upgrade: bool,
 }
 
 impl<'a> CoreRequests<'a> {
@@ -18,12 +16,7 @@ impl<'a> CoreRequests<'a> {
         let cores = |task: &floe_model::Task| usize::try_from(task.resources.as_ref().map_or(0, |r| r.cores())).unwrap_or(usize::MAX);
         let requests: Vec<_> = group.tasks.iter().map(|task| (task.name.as_str(), cores(task))).filter(|(_, n)| *n > 0).collect();
         let total = requests.iter().fold(0, |sum: usize, (_, n)| sum.saturating_add(*n));
-        Self { requests, total, needs_upgrade: false }
-    }
-
-    /// Marks the requests as infeasible until all servers are upgraded, because older servers do not check reservations for conflicts.
-    pub(crate) fn require_upgrade(&mut self) {
-        self.needs_upgrade = self.total > 0;
+        Self { requests, total }
     }
 
     /// The CPU, in MHz, that the requested cores provide on `node`.
@@ -34,9 +27,6 @@ impl<'a> CoreRequests<'a> {
 
     /// Why the node could not provide the cores even if all were free; `None` if it could.
     pub(crate) fn filter_reason(&self, node: &Node) -> Option<String> {
-        if self.needs_upgrade {
-            return Some("not supported yet: cores, until all servers are upgraded".to_owned());
-        }
         match self.total {
             n if n <= node.node_resources.cpu.reservable_cpu_cores.len() => None,
             1 => Some("missing core that can be reserved".to_owned()),
@@ -102,8 +92,6 @@ mod tests {
         assert_eq!(CoreRequests::new(&one).filter_reason(&node(&[])).unwrap(), "missing core that can be reserved");
         assert_eq!(CoreRequests::new(&three).filter_reason(&node(&[0, 1])).unwrap(), "missing 3 cores that can be reserved");
         assert_eq!(CoreRequests::new(&three).filter_reason(&node(&[0, 1, 3])), None);
-        let mut unsupported = CoreRequests::new(&none);
-        unsupported.require_upgrade();
-        assert_eq!(unsupported.filter_reason(&node(&[])), None, "no cores are requested");
+        assert_eq!(CoreRequests::new(&none).filter_reason(&node(&[])), None, "no cores are requested");
     }
 }

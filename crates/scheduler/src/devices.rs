@@ -19,8 +19,6 @@ const IDS_TARGET: &str = "${device.ids}";
 #[derive(Debug, Default)]
 pub(crate) struct DeviceRequests<'a> {
     requests: Vec<DeviceRequest<'a>>,
-    /// Some servers are too old to track device reservations.
-    needs_upgrade: bool,
 }
 
 #[derive(Debug)]
@@ -52,12 +50,7 @@ impl<'a> DeviceRequests<'a> {
         requests.sort_by_key(|request| {
             std::cmp::Reverse((request.name.map_or(0, |n| n.specificity()), request.constraints.len(), request.count))
         });
-        Self { requests, needs_upgrade: false }
-    }
-
-    /// Marks the requests as infeasible until all servers are upgraded, because older servers do not check reservations for conflicts.
-    pub(crate) fn require_upgrade(&mut self) {
-        self.needs_upgrade = !self.requests.is_empty();
+        Self { requests }
     }
 
     /// Whether any request has affinities.
@@ -67,9 +60,6 @@ impl<'a> DeviceRequests<'a> {
 
     /// Why the node could not provide the devices even if all were free; `None` if it could.
     pub(crate) fn filter_reason(&self, node: &Node) -> Option<String> {
-        if self.needs_upgrade {
-            return Some("not supported yet: devices, until all servers are upgraded".to_owned());
-        }
         self.requests.iter().find_map(|request| request.filter_reason(node))
     }
 

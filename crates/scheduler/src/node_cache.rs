@@ -38,7 +38,7 @@ impl NodeCache {
             partition.unhealthy += u64::from(node.status == NodeStatus::Ready && !node.status_description.is_empty());
             if node.is_schedulable() {
                 partition.schedulable.push(node.clone());
-            } else if node.takes_scratch_tasks() {
+            } else if node.takes_scratch_tasks() && !node.is_outdated() {
                 partition.ineligible.push(node.clone());
             }
         }

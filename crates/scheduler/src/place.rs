@@ -23,12 +23,7 @@ use floe_model::{
     resources::Amounts,
     scheduler_config::{SchedulerAlgorithm, SchedulerConfig},
 };
-use floe_state::{
-    State,
-    fit::{EXCLUSIVE_CORES, EXCLUSIVE_DEVICES},
-    host_volumes::PendingAlloc,
-    plan::Stop,
-};
+use floe_state::{State, host_volumes::PendingAlloc, plan::Stop};
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
@@ -124,13 +119,7 @@ fn count_class(classes: &mut BTreeMap<String, u64>, node: &Node) {
 impl<'a> Placer<'a> {
     pub(crate) fn new(view: &'a State, job: &'a Job, eval: &'a Evaluation, mut candidates: Candidates<'a>, seed: (u64, u64)) -> Self {
         let mut rng = Rng::new(seed);
-        let mut rules: Vec<_> = job.task_groups.iter().map(|g| GroupRules::new(job, g, &mut candidates)).collect();
-        if view.cluster_version() < EXCLUSIVE_DEVICES {
-            rules.iter_mut().for_each(|r| r.requirements.devices.require_upgrade());
-        }
-        if view.cluster_version() < EXCLUSIVE_CORES {
-            rules.iter_mut().for_each(|r| r.requirements.cores.require_upgrade());
-        }
+        let rules: Vec<_> = job.task_groups.iter().map(|g| GroupRules::new(job, g, &mut candidates)).collect();
         let order = Permutation::new(candidates.len, &mut rng);
         let mut placer = Self {
             view,

@@ -98,7 +98,7 @@ impl World {
         // Override earlier faults, so that an evaluation is not dropped more often than it is retried.
         self.limit_dropped_work();
         for (number, count) in (0..).zip(&counts) {
-            while !self.submit(self.final_job(number, *count)).await {
+            while !self.submit(job(number, *count)).await {
                 sleep(Duration::from_millis(100)).await;
             }
         }
@@ -111,17 +111,6 @@ impl World {
             self.trace.count("restored at last");
             self.wait_for_workload(&counts, "the last restore").await;
         }
-    }
-
-    /// A job that the cluster's version allows. That stays at 1 if an initial server lost its log before it reported its own version.
-    fn final_job(&self, number: u64, count: u64) -> Command {
-        let mut command = job(number, count);
-        if self.newest_state().is_some_and(|state| state.cluster_version() < command.since())
-            && let Command::RegisterJob(request) = &mut command
-        {
-            request.job.task_groups.iter_mut().for_each(|group| group.disconnect = None);
-        }
-        command
     }
 
     async fn wait_for_workload(&self, counts: &[u64], after: &str) {

@@ -10,15 +10,11 @@ pub(crate) use tokens::Tokens;
 use crate::State;
 use floe_model::{
     Timestamp,
-    acl::{Capability, Policy, Rules, Token},
+    acl::{Policy, Rules, Token},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The cluster version that introduces ACL policies and tokens.
-pub const ACL: u32 = 11;
-/// From this cluster version on, a token may name a policy that does not exist yet.
-pub const DANGLING_POLICIES: u32 = 13;
 /// The maximum number of policies.
 pub const MAX_POLICIES: usize = 4_096;
 /// The maximum number of tokens.
@@ -49,12 +45,6 @@ pub enum AclChange {
 }
 
 impl AclChange {
-    /// Whether the change stores a policy that grants `service-proxy`.
-    pub(crate) fn grants_service_proxy(&self) -> bool {
-        let AclChange::PutPolicy(policy) = self else { return false };
-        policy.rules.namespaces.values().any(|rule| rule.capabilities.contains(&Capability::ServiceProxy))
-    }
-
     /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
@@ -145,17 +135,4 @@ impl State {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use floe_model::acl::NamespaceRule;
-
-    #[test]
-    fn service_proxy_capability_needs_cluster_version_14() {
-        let since = |capability| {
-            let rule = NamespaceRule { capabilities: vec![capability], ..NamespaceRule::default() };
-            let rules = Rules { namespaces: [("default".to_owned(), rule)].into(), ..Rules::default() };
-            crate::Command::Acl(Box::new(AclChange::PutPolicy(Policy { rules, ..Policy::default() }))).since()
-        };
-        assert_eq!([since(Capability::AllocExec), since(Capability::ServiceProxy)], [ACL, 14]);
-    }
-}
+mod tests {}

@@ -1,6 +1,6 @@
 //! ACL roles, auth methods, binding rules and one-time tokens.
 
-use crate::{Command, State, acl::AclChange};
+use crate::State;
 use floe_model::{
     Sealed, Timestamp,
     acl::{AclRole, AuthMethod, BindingRule, Token},
@@ -8,8 +8,6 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The cluster version that introduces roles, auth methods, binding rules and one-time tokens.
-pub const AUTH: u32 = 13;
 /// The maximum number of roles, of auth methods and of binding rules. The limit applies to each kind separately.
 pub const MAX_AUTH_OBJECTS: usize = 4_096;
 
@@ -74,12 +72,6 @@ pub enum AuthRefusal {
     /// The one-time token cannot be exchanged.
     #[error("Permission denied: the one-time token is unknown, expired or already used")]
     OneTimeInvalid,
-}
-
-/// Whether a command needs cluster version [`AUTH`]: it stores a token with roles, which older servers would drop.
-pub(crate) fn is_needed_by(command: &Command) -> bool {
-    let Command::Acl(change) = command else { return false };
-    matches!(&**change, AclChange::CreateToken(token) | AclChange::UpdateToken(token) if !token.roles.is_empty())
 }
 
 impl State {

@@ -6,8 +6,6 @@ use floe_model::{Job, JobKey, StringMap, Timestamp, job::JobChildrenSummary};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The cluster version that introduces child jobs.
-pub const CHILD_JOBS: u32 = 13;
 /// The maximum number of unfinished children per job.
 pub const MAX_ACTIVE_CHILDREN: i64 = 25_000;
 

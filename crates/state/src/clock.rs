@@ -10,8 +10,6 @@ use floe_model::{
     scaling::{MachineState, PoolScaling},
 };
 
-/// The cluster version that introduces [`crate::Command::AdjustTimers`].
-pub const CLOCK_STEPS: u32 = 14;
 /// Clocks that differ by at most this much count as equal.
 pub const TOLERANCE: Nanos = Nanos::from_secs(5);
 

@@ -1,54 +1,31 @@
 //! Commands and their outcomes. A command carries every nondeterministic decision, so that applying it is a pure function.
 
 use crate::{
-    acl::{ACL, AclChange, AclRefusal},
+    acl::{AclChange, AclRefusal},
     digest::Digest,
-    disconnect::{self, DISCONNECTS},
-    drain::{DRAINS, DrainChange, DrainRefusal},
-    host_volumes::{self, HOST_VOLUMES, HostVolumeChange, HostVolumeRefusal},
+    drain::{DrainChange, DrainRefusal},
+    host_volumes::{HostVolumeChange, HostVolumeRefusal},
     keyring::{KeyringChange, KeyringRefusal},
     plan::Plan,
     requests::RequestId,
     restore::{Restore, RestoreRefusal, Restored, StageRestore},
-    scaling::{SCALING, ScaleJob, ScalingRefusal},
+    scaling::{ScaleJob, ScalingRefusal},
     tokens::{BOOTSTRAP_WINDOW, JoinRole, MAX_INITIAL_SERVERS, MAX_JOIN_TOKENS, MAX_REVOKED_AGENTS},
     variables::{VariableChange, VariableRefusal},
 };
 pub use floe_model::alloc::AllocUpdate;
-use floe_model::failover::FAILOVER_SINCE;
 use floe_model::{
-    AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId, app::APPS_SINCE,
-    backup_policy::VOLUME_BACKUPS_SINCE, deployment::DeploymentStatus, job::JobSubmission, phrase::Phrase, release::RELEASES_SINCE,
+    AllocId, DeploymentId, EvalId, Evaluation, Job, JobKey, Node, NodeId, NodeStatus, Timestamp, VolumeId, deployment::DeploymentStatus,
+    job::JobSubmission, phrase::Phrase,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The newest command and snapshot version that this build supports. Raised whenever an older build could not apply what this one writes.
-///
-/// | version | introduces |
-/// |---|---|
-/// | 1 | the initial commands |
-/// | 2, 3 | see [`Command::since`] |
-/// | 4 | [`crate::restore::RESTORED_ALLOC_EVALS`] |
-/// | 5 | variables; [`crate::fit::EXCLUSIVE_DEVICES`]; [`TASK_ORDERING`] |
-/// | 6 | node drains |
-/// | 7 | [`crate::succession::PREFETCH`] |
-/// | 8 | [`HOST_VOLUMES`] |
-/// | 9 | [`crate::succession::ARTIFACT_PREFETCH`] |
-/// | 10 | [`crate::fit::EXCLUSIVE_CORES`] |
-/// | 11 | [`ACL`]; [`SCALING`] |
-/// | 12 | stops without shutdown delays |
-/// | 13 | [`DISCONNECTS`]; [`crate::plan::SYSTEM_DEPLOYMENTS`]; host networks |
-/// | 14 | [`crate::volume_claims::DATA_CLAIMS`]; [`crate::clock::CLOCK_STEPS`]; [`crate::rollout::DEPLOYMENT_RETRIES`]; `ingress` blocks; problems; uploads; volume backups |
-/// | 15 | volume identities; backup sets |
-/// | 16 | apps |
-/// | 17 | backups of CSI volumes; dumps for an upgrade |
-/// | 18 | [`floe_model::DATA_SAFETY_SINCE`] |
+/// [`crate::versions`] has what the earlier ones changed.
 pub const CLUSTER_VERSION: u32 = 18;
-
-/// The cluster version from which tasks may have `after` blocks, which older servers would drop, and group services are registered only
-/// while the group's main tasks are active.
-pub const TASK_ORDERING: u32 = 5;
+/// The cluster version of the previous release, which is the oldest at which a cluster serves. Only `apply` sees earlier ones, in old logs.
+pub const PREVIOUS_VERSION: u32 = 17;
 
 /// The time and randomness that the leader adds to an entry, so that applying it is deterministic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -340,103 +317,18 @@ impl Command {
         }
     }
 
-    /// The first cluster version in which all servers know this command. It must not be written before.
+    /// The cluster version that must be in force before the command is proposed. Below [`PREVIOUS_VERSION`], a cluster only founds itself,
+    /// changes its members and raises its version.
     pub fn since(&self) -> u32 {
         match self {
-            Command::DeregisterJob { no_shutdown_delay: true, .. } | Command::StopAlloc { no_shutdown_delay: true, .. } => 12,
-            Command::AdjustTimers { .. } => crate::clock::CLOCK_STEPS,
             Command::VolumeData(change) if change.changes_method() => floe_model::DATA_SAFETY_SINCE,
-            Command::Database(_) => FAILOVER_SINCE,
-            Command::RegisterJob(r) if r.job.uses_failover_features() => FAILOVER_SINCE,
-            Command::Release(change) if change.uses_failover_features() => FAILOVER_SINCE,
-            Command::RegisterJob(r) if r.job.has_owned_volumes() => floe_model::data_volume::OWNED_VOLUMES_SINCE,
-            Command::Release(change) if change.has_owned_volumes() => floe_model::data_volume::OWNED_VOLUMES_SINCE,
-            Command::RegisterJob(r) if r.job.backs_up_csi_volumes() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
-            Command::VolumeData(change) if change.needs_csi_backups() => floe_model::backup_policy::CSI_BACKUPS_SINCE,
-            Command::Release(change) if change.has_data_steps() => floe_model::data_step::DATA_STEPS_SINCE,
-            Command::App(_) => APPS_SINCE,
-            Command::RegisterJob(r) if r.job.uses_database_features() => floe_model::backup_policy::DATABASES_SINCE,
-            Command::RegisterJob(r) if r.job.uses_alarm_features() => floe_model::traffic::ALARMS_SINCE,
-            Command::ChangeSecret { keys, .. } if !keys.is_empty() => floe_model::traffic::ALARMS_SINCE,
-            Command::Release(change) if change.describes_app() => APPS_SINCE,
-            Command::Release(_) | Command::ChangeSecret { .. } | Command::OpenConsole(_) | Command::RenewConsole(_) => RELEASES_SINCE,
-            Command::RegisterJob(r) if r.job.release.is_some() => RELEASES_SINCE,
-            Command::RegisterJob(r) if r.job.uses_traffic_features() => floe_model::traffic::TRAFFIC_SINCE,
-            Command::Rollout(change) if change.judges_requests() => floe_model::traffic::TRAFFIC_SINCE,
-            Command::RegisterJob(r) if r.job.multiregion.is_some() => floe_model::multiregion::MULTIREGION_SINCE,
-            Command::Rollout(change) if change.is_multiregion() => floe_model::multiregion::MULTIREGION_SINCE,
-            Command::Keyring(change) if change.needs_signing_algorithms() => floe_model::keyring::SIGNING_ALGORITHMS_SINCE,
-            Command::VolumeData(change) if matches!(**change, crate::volume_operations::DataChange::StartSet { .. }) => {
-                floe_model::volume_operation::VOLUME_SETS_SINCE
-            }
-            Command::VolumeData(change) if matches!(**change, crate::volume_operations::DataChange::Accept(_)) => {
-                floe_model::volume_mark::MARKS_SINCE
-            }
-            Command::VolumeData(_) => VOLUME_BACKUPS_SINCE,
-            Command::RegisterJob(r) if r.job.task_groups.iter().any(|group| group.backup.is_some()) => VOLUME_BACKUPS_SINCE,
-            Command::Acl(change) if change.grants_service_proxy() => floe_model::service::proxy::SERVICE_PROXY_SINCE,
-            Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| !g.has_disk_limit()) => floe_model::group::DEFAULT_DISK_SINCE,
-            Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| g.nomad_defaults) => floe_model::group::NOMAD_DEFAULTS_SINCE,
-            Command::MarkRestarting { .. } | Command::ExpireDisconnected { .. } => DISCONNECTS,
-            Command::LaunchChild(_) => crate::children::CHILD_JOBS,
-            Command::RegisterJob(r) if r.job.is_template() && r.job.job_type.is_batch() => crate::children::CHILD_JOBS,
-            Command::Csi(_) => crate::csi::CSI_VOLUMES,
-            Command::RegisterJob(r) if r.job.task_groups.iter().any(|group| group.uses_csi()) => crate::csi::CSI_VOLUMES,
-            Command::Rollout(_) => crate::rollout::ROLLOUTS,
-            Command::RegisterJob(r) if r.job.uses_rollout_features() => crate::rollout::ROLLOUTS,
-            command if crate::identity::is_needed_by(command) => floe_model::identity::SINCE_VERSION,
-            Command::Tenancy(_) => crate::tenancy::TENANCY,
-            Command::Auth(_) => crate::auth::AUTH,
-            command if crate::auth::is_needed_by(command) => crate::auth::AUTH,
-            Command::Lock(_) => crate::locks::LOCKS,
-            Command::Replication(_) => crate::replication::REPLICATION,
-            Command::Regions(_) => crate::regions::REGIONS_SINCE,
-            Command::RetainAllocs { .. } => crate::retained::RETAINED_ALLOCS,
-            Command::Uploads(_) => floe_model::upload::UPLOADS_SINCE,
-            Command::Problems(change) if matches!(**change, crate::problems::ProblemChange::KeepFor { .. }) => {
-                floe_model::problem::PENDING_RECIPIENTS_SINCE
-            }
-            Command::Problems(_) => floe_model::problem::PROBLEMS_SINCE,
-            Command::Acl(change) if crate::tenancy::has_pool_capabilities(change) => crate::tenancy::TENANCY,
-            Command::RegisterJob(r) if disconnect::is_needed_by_job(&r.job) => DISCONNECTS,
-            Command::Acl(_) => ACL,
-            Command::ScaleJob(_) => SCALING,
-            Command::Machine(_) => crate::machines::POOL_SCALING,
-            Command::HostVolume(_) => HOST_VOLUMES,
-            Command::Drain(_) => DRAINS,
-            Command::Variable(_) => 5,
-            Command::Keyring(_) => 3,
-            Command::ReportDigest(_)
-            | Command::AcceptServer { .. }
-            | Command::RefuseClient { .. }
-            | Command::BeginRotation { .. }
-            | Command::NoteRotation { .. }
-            | Command::AdvanceRotation { .. }
-            | Command::CancelRotation { .. }
-            | Command::BeginFounding { .. }
-            | Command::AdmitFounder { .. }
-            | Command::StageRestore(_)
-            | Command::Restore(_) => 2,
             Command::Once { command, .. } => command.since().max(2),
-            Command::RegisterJob(r) if r.job.task_groups.iter().any(|g| g.scaling.is_some()) => SCALING,
-            Command::RegisterJob(r) if host_volumes::is_needed_by_job(&r.job) => HOST_VOLUMES,
-            Command::RegisterJob(r) if r.job.task_groups.iter().flat_map(|g| &g.tasks).any(|t| !t.after.is_empty()) => TASK_ORDERING,
+            Command::ReportDigest(_) | Command::AcceptServer { .. } | Command::BeginFounding { .. } | Command::AdmitFounder { .. } => 2,
             Command::SetClusterVersion { .. }
-            | Command::RegisterJob(_)
-            | Command::DeregisterJob { .. }
-            | Command::EvaluateJob { .. }
-            | Command::RegisterNode { .. }
-            | Command::UpdateNodeStatus { .. }
-            | Command::DeleteNodes { .. }
-            | Command::UpdateAllocs { .. }
-            | Command::StopAlloc { .. }
-            | Command::Plan(_)
-            | Command::UpdateEvals { .. }
-            | Command::Collect { .. }
-            | Command::UpdateDeployment { .. }
             | Command::CreateJoinToken { .. }
             | Command::RefuseAgent { .. }
             | Command::UseJoinToken { .. } => 1,
+            _ => PREVIOUS_VERSION,
         }
     }
 

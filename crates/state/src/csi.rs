@@ -13,8 +13,6 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// The first cluster version with CSI.
-pub const CSI_VOLUMES: u32 = 13;
 /// The maximum number of CSI volumes in a cluster.
 pub const MAX_CSI_VOLUMES: usize = 16_384;
 

@@ -3,6 +3,7 @@
 //! Such a volume has one key, status and hold in the whole cluster. An operation works on the node that has the volume, or on one that
 //! could, and claims it there like an allocation. So the volume stays mounted while the job is stopped, or cannot start.
 
+use crate::versions;
 use crate::{
     State,
     csi::uses,
@@ -10,7 +11,7 @@ use crate::{
 };
 use floe_model::{
     AllocId, Allocation, Job, JobKey, Node, TaskGroup,
-    backup_policy::{CSI_BACKUPS_SINCE, PROBES_ATTRIBUTE},
+    backup_policy::PROBES_ATTRIBUTE,
     csi::{CsiCapability, CsiKey, CsiUse, CsiVolume},
     data_volume::DataVolume,
     host_volume::AttachmentMode,
@@ -68,7 +69,7 @@ impl State {
 
     /// The CSI volumes, without their policies and operations.
     pub(crate) fn known_csi_volumes(&self) -> BTreeMap<VolumeKey, KnownVolume> {
-        if self.cluster_version() < CSI_BACKUPS_SINCE || self.csi_volumes().next().is_none() {
+        if self.cluster_version() < versions::CSI_BACKUPS_SINCE || self.csi_volumes().next().is_none() {
             return BTreeMap::new();
         }
         let mut users = BTreeMap::<CsiKey, Vec<_>>::new();

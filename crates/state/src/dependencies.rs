@@ -1,6 +1,7 @@
 //! Evaluates the `depends_on` blocks of task groups.
 
-use crate::{State, rollout::CURRENT_OUTCOMES};
+use crate::State;
+use crate::versions;
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Allocation, Evaluation, Job, JobKey, JobStatus, TaskGroup,
     alloc::BatchOutcome,
@@ -114,7 +115,7 @@ impl State {
             return None;
         }
         let (mut total, mut reached, mut failed, mut timed_out) = (0, 0, 0, 0);
-        let uses_current_outcomes = self.cluster_version() >= CURRENT_OUTCOMES;
+        let uses_current_outcomes = self.cluster_version() >= versions::CURRENT_OUTCOMES;
         for alloc in self.allocs_of_job(&job.key()).filter(|a| a.task_group == group.name && a.next_allocation.is_empty()) {
             let is_counted = (any_version || runs_version(alloc, job)) && !alloc.is_canary();
             let outcome =

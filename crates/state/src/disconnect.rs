@@ -10,17 +10,9 @@
 //! A node is `disconnected` until the longest `lost_after` of its allocations has passed, then `down`.
 
 use crate::State;
+use crate::versions;
 use floe_model::{AllocClientStatus, Allocation, Job, Nanos, Node, NodeId, NodeStatus, Timestamp, disconnect::Policy};
 use std::sync::Arc;
-
-/// The cluster version that introduces the rules above, and the restart grace period.
-pub const DISCONNECTS: u32 = 13;
-
-/// Whether a job has `disconnect` settings that servers before [`DISCONNECTS`] would ignore.
-pub(crate) fn is_needed_by_job(job: &Job) -> bool {
-    let mut blocks = job.task_groups.iter().filter_map(|g| g.disconnect.as_ref());
-    blocks.any(|d| d.lost_after.is_some() || d.replace == Some(false) || !matches!(d.reconcile.as_str(), "" | "best_score"))
-}
 
 /// How long an unreachable node has had its current status. The status time is stored in whole seconds, so the result may be up to a second
 /// too short, but never too long.
@@ -32,7 +24,7 @@ impl State {
     /// The status of a node that has been unreachable for `downtime`.
     pub fn status_after_downtime(&self, node: &NodeId, downtime: Nanos) -> NodeStatus {
         let waits = |a: &Arc<Allocation>| !a.is_terminal() && downtime < Policy::of(a).lost_after;
-        if self.cluster_version() >= DISCONNECTS && self.allocs_of_node(node).any(waits) {
+        if self.cluster_version() >= versions::DISCONNECTS && self.allocs_of_node(node).any(waits) {
             NodeStatus::Disconnected
         } else {
             NodeStatus::Down

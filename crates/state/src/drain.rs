@@ -1,16 +1,11 @@
 //! Node drains and scheduling eligibility: commands, refusals and queries.
 
 use crate::State;
-use floe_model::{AllocId, Allocation, EvalStatus, Nanos, NodeId, StringMap, Timestamp, behaviour::Behaviour, node::DrainStrategy};
+use floe_model::{AllocId, Allocation, EvalStatus, Nanos, NodeId, StringMap, Timestamp, node::DrainStrategy};
 use serde::{Deserialize, Serialize};
 
 /// The key of a drain's meta with the time after its completion at which the node becomes eligible again.
 pub const ELIGIBLE_AFTER_KEY: &str = "floe.eligible_after";
-/// The first cluster version that acts on that key.
-pub const ELIGIBLE_AFTER_SINCE: u32 = Behaviour::EligibleAfterDrain.since();
-
-/// The cluster version that introduces node drains.
-pub const DRAINS: u32 = 6;
 
 /// See [`crate::Command::Drain`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

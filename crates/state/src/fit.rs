@@ -7,12 +7,6 @@ pub use devices::empty_assignment;
 pub(crate) use devices::has_assigned_devices;
 pub use usage::Usage;
 
-/// The cluster version from which jobs can request devices. Older servers would apply a plan without checking who holds them.
-pub const EXCLUSIVE_DEVICES: u32 = 5;
-
-/// The cluster version from which tasks can reserve CPU cores. Older servers would apply a plan without checking who holds them.
-pub const EXCLUSIVE_CORES: u32 = 10;
-
 /// Why a set of allocations does not fit on a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FitError {

@@ -4,6 +4,7 @@
 //! Whether the node currently has the volume is reported in the node's own row, so no volume is written when a node goes up or down.
 
 use crate::State;
+use crate::versions;
 use floe_model::{
     Allocation, Job, JobKey, Node, NodeId, NodeStatus, TaskGroup, VolumeId,
     data_volume::DataVolume,
@@ -15,10 +16,6 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The cluster version that introduces dynamic host volumes, and sticky volumes and access modes in jobs.
-pub const HOST_VOLUMES: u32 = 8;
-/// The cluster version from which a job can be the single writer of any volume that it can write, including a static one.
-pub const SINGLE_WRITERS: u32 = 15;
 /// The maximum number of volumes. Each change to one scans them all.
 pub const MAX_HOST_VOLUMES: usize = 16_384;
 /// The maximum number of volumes per node. A node reports all of them in each registration.
@@ -136,12 +133,6 @@ impl ClaimKey {
     }
 }
 
-/// Whether a job has host volume settings that servers before [`HOST_VOLUMES`] would ignore.
-pub(crate) fn is_needed_by_job(job: &Job) -> bool {
-    let mut requests = job.task_groups.iter().flat_map(|group| group.volumes.values());
-    requests.any(|v| v.sticky || !v.access_mode.is_empty() || !v.attachment_mode.is_empty())
-}
-
 /// Whether replacements must return to the requested volume. System jobs are exempt, since their allocations are tied to their nodes
 /// anyway.
 pub(crate) fn is_sticky(job: &Job, request: &VolumeRequest) -> bool {
@@ -236,7 +227,7 @@ impl State {
         let offered = node.host_volumes.get(name)?;
         let mode = AccessMode::of(request);
         let is_sticky = is_sticky(pending.job, request);
-        let has_single_writers = self.cluster_version() >= SINGLE_WRITERS;
+        let has_single_writers = self.cluster_version() >= versions::SINGLE_WRITERS;
         let conflicts = |(other, other_mode): &(String, AccessMode)| *other == name && other_mode.conflicts_with(mode);
         let other_writer = || (mode != AccessMode::Reader && others().iter().any(conflicts)).then(|| format!(" {}", Phrase::OtherWriter));
         // A static volume has no ID.

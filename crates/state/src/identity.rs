@@ -1,26 +1,15 @@
 //! Queries for workload identity.
 
 use crate::{
-    Command, State,
-    acl::AclChange,
-    keyring::{Activation, KeyState, KeyringChange, WrappedKey},
+    State,
+    keyring::{Activation, KeyState, WrappedKey},
 };
 use floe_model::{
-    Allocation, Task,
+    Allocation,
     acl::{Permissions, Workload},
     data_step::{DataAction, DataStep},
     keyring::SigningAlgorithm,
 };
-
-/// Whether a command stores data that servers without workload identity support would ignore.
-pub(crate) fn is_needed_by(command: &Command) -> bool {
-    match command {
-        Command::RegisterJob(registration) => registration.job.has_task(Task::needs_credentials),
-        Command::Keyring(change) => matches!(**change, KeyringChange::AddSigningKey(_)),
-        Command::Acl(change) => matches!(&**change, AclChange::PutPolicy(policy) if policy.job_acl.is_some()),
-        _ => false,
-    }
-}
 
 impl State {
     /// The permissions of a task.
@@ -72,39 +61,19 @@ impl State {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::command::RegisterJob;
+
     use floe_model::{
-        acl::{JobAcl, Policy},
+        acl::Policy,
         keyring::{Sealed, SigningKey},
-        wire,
     };
-    use serde_json::json;
 
     fn signing_key(algorithm: SigningAlgorithm) -> SigningKey {
         SigningKey { algorithm, public: Vec::new(), private: Sealed { key: "k".into(), nonce: Vec::new(), bytes: Vec::new() } }
     }
 
     #[test]
-    fn signing_algorithms_need_cluster_version_14() {
-        let since = |change| Command::Keyring(Box::new(change)).since();
-        let (es256, rs256) = (signing_key(SigningAlgorithm::Es256), signing_key(SigningAlgorithm::Rs256));
-        assert!(!serde_json::to_string(&es256).unwrap().contains("algorithm"), "old rows keep their digests");
-        let key = crate::keyring::NewKey { id: "k".into(), wraps: Vec::new(), after: None, activation: Activation::Now };
-        assert_eq!(since(KeyringChange::PutWithSigningKey { key, signing: es256, is_chosen: true }), 14);
-        assert_eq!(since(KeyringChange::AddSigningKey(rs256)), 14);
-    }
-
-    #[test]
-    fn workload_identity_needs_cluster_version_13() {
-        let policy = |job_acl| Command::Acl(Box::new(AclChange::PutPolicy(Policy { job_acl, ..Policy::default() })));
-        assert_eq!((policy(None).since(), policy(Some(JobAcl::default())).since()), (11, 13));
-        assert!(!serde_json::to_string(&Policy::default()).unwrap().contains("job_acl"), "old rows keep their digests");
-        let signing = signing_key(SigningAlgorithm::Es256);
-        assert_eq!(Command::Keyring(Box::new(KeyringChange::AddSigningKey(signing))).since(), 13);
-        let job = |vault| {
-            let job = Box::new(wire::from_value(json!({ "TaskGroups": [{ "Tasks": [{ "Vault": vault }] }] })).unwrap().value);
-            Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }).since()
-        };
-        assert_eq!((job(json!({ "Env": false, "DisableFile": true })), job(json!({}))), (1, 13));
+    fn old_rows_keep_their_digests() {
+        assert!(!serde_json::to_string(&signing_key(SigningAlgorithm::Es256)).unwrap().contains("algorithm"));
+        assert!(!serde_json::to_string(&Policy::default()).unwrap().contains("job_acl"));
     }
 }

@@ -179,14 +179,6 @@ pub enum Activation {
 }
 
 impl KeyringChange {
-    /// Whether only servers that know several signing algorithms can apply the change.
-    pub(crate) fn needs_signing_algorithms(&self) -> bool {
-        match self {
-            KeyringChange::AddSigningKey(signing) => !signing.algorithm.is_default(),
-            change => matches!(change, KeyringChange::PutWithSigningKey { .. }),
-        }
-    }
-
     /// The command name for logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {

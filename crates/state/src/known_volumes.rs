@@ -5,18 +5,17 @@
 //!
 //! Apply calls these functions, so changing their results requires a new cluster version.
 
+use crate::versions;
 use crate::{State, volume_holds::mounted_by, volume_operations::DataRefusal};
 use floe_model::{
     AllocId, Allocation, DATA_SAFETY_SINCE, HostVolume, Job, JobKey, Namespace, NodeId, VolumeId,
-    backup_policy::{BackupPolicy, DATABASES_SINCE, DEFAULT_DRILL},
-    behaviour::Behaviour,
+    backup_policy::{BackupPolicy, DEFAULT_DRILL},
     container::compose::is_compose,
     data_volume::DataVolume,
     disconnect::group_of,
     host_volume::VolumeClaim,
     ids::{alloc_index, short},
     job::PeriodicConfig,
-    volume_mark::MARKS_SINCE,
     volume_operation::{DataOperation, HoldReason, VolumeBackupStatus, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
 use std::{
@@ -227,7 +226,10 @@ impl State {
     /// Whether the user is only the claim of an instance that a lower count has removed.
     pub fn is_surplus(&self, user: &VolumeUser) -> bool {
         let count = self.job(&user.job).and_then(|job| job.group(&user.group)).map_or(0, |group| group.count());
-        self.cluster_version() >= DATABASES_SINCE && user.alloc_id.is_empty() && count > 0 && alloc_index(&user.alloc_name) >= Some(count)
+        self.cluster_version() >= versions::DATABASES_SINCE
+            && user.alloc_id.is_empty()
+            && count > 0
+            && alloc_index(&user.alloc_name) >= Some(count)
     }
 
     /// One known volume.
@@ -301,7 +303,9 @@ impl State {
         // A restore recognizes the volume by its node's name, also after that node was garbage-collected.
         let former_name = || {
             let key = VolumeKey { node: row.node_id.clone(), name: row.name.clone(), named_in: None };
-            self.volume_status(&key).filter(|_| self.cluster_version() >= MARKS_SINCE).map(|status| status.volume.node_name.clone())
+            self.volume_status(&key)
+                .filter(|_| self.cluster_version() >= versions::MARKS_SINCE)
+                .map(|status| status.volume.node_name.clone())
         };
         VolumeRef {
             namespace: row.namespace.clone(),
@@ -335,7 +339,7 @@ impl State {
     pub fn volume_policies(&self) -> Vec<(VolumeRef, VolumePolicy)> {
         let mut found: BTreeMap<VolumeKey, (VolumeRef, VolumePolicy)> = BTreeMap::new();
         // A renamed job leaves its stopped predecessor, in which no dump can run.
-        let is_stopped = |policy: &VolumePolicy| policy.job.stop && self.cluster_version() >= Behaviour::StoppedBackupBlocks.since();
+        let is_stopped = |policy: &VolumePolicy| policy.job.stop && self.cluster_version() >= versions::STOPPED_BLOCKS_SINCE;
         let rank =
             |policy: &VolumePolicy| (!policy.is_scheduled(), is_stopped(policy), Reverse(policy.compose_rank()), policy.job.create_index);
         for (volume, policy) in self.backup_blocks() {

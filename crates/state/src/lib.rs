@@ -105,6 +105,7 @@ mod topic;
 mod unpack;
 pub mod uploads;
 pub mod variables;
+pub mod versions;
 pub mod volume_claims;
 pub mod volume_holds;
 mod volume_marks;

@@ -6,9 +6,6 @@ use floe_model::{Nanos, Sealed, Timestamp, VariableKey};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The cluster version that introduces locks.
-pub const LOCKS: u32 = 13;
-
 /// A lock on a variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {

@@ -4,14 +4,10 @@
 //! machine with allocations or host volumes is never marked for deletion.
 
 use crate::State;
+use crate::versions;
 use floe_model::{Nanos, NodeId, Timestamp, scaling::PoolScaling};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// The cluster version from which node pools are autoscaled.
-pub const POOL_SCALING: u32 = 13;
-/// The cluster version from which a named volume keeps its machine until the volume is deleted, even without a job.
-pub(crate) const UNUSED_VOLUMES_KEEP_MACHINES: u32 = 15;
 
 /// See [`crate::Command::Machine`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +109,7 @@ impl State {
 
     /// A named volume that no job uses any more, or a claimed volume that the node does not offer now, as when its disk is missing.
     fn recorded_volume(&self, id: &NodeId) -> Option<&str> {
-        if self.cluster_version() < UNUSED_VOLUMES_KEEP_MACHINES || self.node(id).is_none() {
+        if self.cluster_version() < versions::UNUSED_VOLUMES_KEEP_MACHINES || self.node(id).is_none() {
             return None;
         }
         let claim = self.volume_claims().find(|claim| claim.node_id == *id && (claim.named_volume || !claim.released));

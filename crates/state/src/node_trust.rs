@@ -1,12 +1,10 @@
 //! Whether clients may choose their own name and declare themselves ingress nodes, as they could up to cluster version 13.
 
 use crate::State;
+use crate::versions;
 use floe_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-/// In a cluster created at this version or later, the servers control node names and which nodes are ingress nodes.
-const SERVER_CONTROLLED_NODES: u32 = 14;
 
 /// Marks a cluster that was upgraded from an older version, or restored from the snapshot of one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,13 +17,13 @@ impl State {
     /// Whether the cluster was created before servers controlled node names and ingress nodes. The operator of such a cluster opts in to
     /// that control with `server.ingress_nodes`.
     pub fn trusts_nodes_by_default(&self) -> bool {
-        self.legacy_node_trust.is_some() || (1..SERVER_CONTROLLED_NODES).contains(&self.cluster_version)
+        self.legacy_node_trust.is_some() || (1..versions::SERVER_CONTROLLED_NODES).contains(&self.cluster_version)
     }
 
     /// Keeps trusting nodes if the state was upgraded or restored from the older cluster version `before`. For a new cluster, `before` is
     /// 0.
     pub(crate) fn keep_trusting_nodes_after_upgrade(&mut self, before: u32, now: Timestamp) {
-        if (1..SERVER_CONTROLLED_NODES).contains(&before) && self.cluster_version >= SERVER_CONTROLLED_NODES {
+        if (1..versions::SERVER_CONTROLLED_NODES).contains(&before) && self.cluster_version >= versions::SERVER_CONTROLLED_NODES {
             self.legacy_node_trust = Some(Arc::new(LegacyNodeTrust { since: now }));
         }
     }

@@ -1,11 +1,8 @@
-//! The cluster version that a cluster came from, and the old behaviours that it and its jobs keep because of that.
+//! The cluster version that a cluster came from. The row is part of the digest, so old logs must go on writing it.
 
 use crate::State;
-use floe_model::{
-    Job,
-    behaviour::{Behaviour, Scope},
-    traffic::{ALARMS_SINCE, TRAFFIC_SINCE},
-};
+use crate::versions;
+use floe_model::{DATA_SAFETY_SINCE, Job};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -20,54 +17,20 @@ pub(crate) struct Origin {
 }
 
 impl State {
-    /// Whether the cluster as a whole has the old behaviour. It has none that belongs to a job or a script.
-    pub fn keeps_old(&self, behaviour: Behaviour) -> bool {
-        match behaviour.scope() {
-            Scope::Format => behaviour.is_old_at(self.cluster_version),
-            Scope::Cluster => behaviour.is_old_at(self.origin.as_ref().map_or(self.cluster_version, |origin| origin.version)),
-            _ => false,
-        }
-    }
-
-    /// Whether the job has an old behaviour of [`Scope::Job`].
-    pub fn job_keeps_old(&self, job: &Job, behaviour: Behaviour) -> bool {
-        match behaviour {
-            // Clients need this one, and have no state, so admission writes it into each group.
-            Behaviour::TaskDefaults => job.task_groups.iter().any(|group| !group.nomad_defaults),
-            _ => behaviour.scope() == Scope::Job && !self.is_new_job(job),
-        }
-    }
-
-    /// Whether the job was created at [`ALARMS_SINCE`] or later, and so has that version's defaults.
-    fn is_new_job(&self, job: &Job) -> bool {
-        self.cluster_version >= ALARMS_SINCE && self.origin.as_ref().and_then(|origin| origin.last_old_job) < Some(job.create_index)
+    /// Whether the purge of a periodic or parameterized job stops its runs. Earlier logs left those of a job from before [`ALARMS_SINCE`].
+    pub(crate) fn purges_runs_of(&self, job: &Job) -> bool {
+        let is_new = self.origin.as_ref().and_then(|origin| origin.last_old_job) < Some(job.create_index);
+        self.cluster_version >= DATA_SAFETY_SINCE || (self.cluster_version >= versions::ALARMS_SINCE && is_new)
     }
 
     /// Records an upgrade or a restore from the version `before`, which is 0 for a new cluster.
     pub(crate) fn record_origin(&mut self, before: u32) {
-        if self.cluster_version >= TRAFFIC_SINCE && (1..self.cluster_version).contains(&before) {
+        if self.cluster_version >= versions::TRAFFIC_SINCE && (1..self.cluster_version).contains(&before) {
             let mut origin = self.origin.as_deref().cloned().unwrap_or(Origin { version: before, last_old_job: None });
-            if before < ALARMS_SINCE && self.cluster_version >= ALARMS_SINCE {
+            if before < versions::ALARMS_SINCE && self.cluster_version >= versions::ALARMS_SINCE {
                 origin.last_old_job = self.jobs().map(|job| job.create_index).max();
             }
             self.origin = Some(Arc::new(origin));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A row outside these bounds needs more in [`Origin`] first.
-    #[test]
-    fn the_origin_can_decide_every_row() {
-        for &row in Behaviour::ALL {
-            match row.scope() {
-                Scope::Cluster => assert!(row.since() >= TRAFFIC_SINCE, "{row:?}"),
-                Scope::Job if row != Behaviour::TaskDefaults => assert_eq!(row.since(), ALARMS_SINCE, "{row:?}"),
-                _ => {}
-            }
         }
     }
 }

@@ -3,13 +3,6 @@
 use floe_model::{AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Job, deployment::DeploymentStatus};
 use serde::{Deserialize, Serialize};
 
-/// The cluster version from which a plan for a terminal evaluation is rejected. Such a plan was in flight when its evaluation was canceled
-/// or otherwise finished. Another evaluation of the job may already be running, and both would place allocations.
-pub const STALE_PLAN_REJECTION: u32 = 3;
-
-/// From this cluster version on, system jobs have deployments, and a plan may change the desired totals of an active one.
-pub const SYSTEM_DEPLOYMENTS: u32 = 13;
-
 /// A proposal to change allocations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

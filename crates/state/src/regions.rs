@@ -4,12 +4,10 @@
 //! [`RegionChange::Update`]. Backups contain none of these tables, so a restore cannot revive a revoked link or a used token.
 
 use crate::State;
-use floe_model::{Timestamp, behaviour::Behaviour};
+use floe_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// The cluster version that introduces regions.
-pub const REGIONS_SINCE: u32 = Behaviour::Regions.since();
 /// The maximum number of linked regions.
 pub const MAX_REGION_LINKS: usize = 32;
 /// The maximum number of stored federation tokens.

@@ -58,26 +58,7 @@ pub enum ReleaseStep {
     Forget(usize, Box<Command>),
 }
 
-impl ReleaseChange {
-    pub(crate) fn has_data_steps(&self) -> bool {
-        self.steps.iter().any(|step| match step {
-            ReleaseStep::Create(new) => !new.steps.is_empty() || !new.new_volumes.is_empty(),
-            step => matches!(step, ReleaseStep::Data(..) | ReleaseStep::Run(..) | ReleaseStep::Forget(..)),
-        })
-    }
-
-    pub(crate) fn uses_failover_features(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, ReleaseStep::Create(new) if new.specs().any(|job| job.uses_failover_features())))
-    }
-
-    pub(crate) fn has_owned_volumes(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, ReleaseStep::Create(new) if new.specs().any(|job| job.has_owned_volumes())))
-    }
-
-    pub(crate) fn describes_app(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, ReleaseStep::Describe(_)))
-    }
-}
+impl ReleaseChange {}
 
 impl From<ReleaseChange> for Command {
     fn from(change: ReleaseChange) -> Self {

@@ -33,9 +33,8 @@ mod tests {
     };
 
     #[test]
-    fn repository_writers_need_version_14_and_are_in_snapshots() {
+    fn repository_writers_are_in_snapshots() {
         let add = |cluster: &str| Command::VolumeData(Box::new(DataChange::AddWriters(vec![cluster.to_owned()])));
-        assert_eq!(add("a").since(), 14);
         let mut state = State::default().with(|state| state.cluster_version = CLUSTER_VERSION);
         for (index, cluster) in [(1, "a"), (2, "b")] {
             state.apply(index, &Entry { stamp: Stamp::default(), command: add(cluster) });

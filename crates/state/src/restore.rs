@@ -31,10 +31,6 @@ pub const STAGING_TTL: Nanos = Nanos::from_mins(10);
 /// lost. The gap covers hours at a thousand changes per second.
 pub const INDEX_GAP: u64 = 10_000_000;
 
-/// The cluster version from which a job is evaluated when one of its restored allocations turns out to be terminal, even if a later plan
-/// has updated that allocation in place.
-pub const RESTORED_ALLOC_EVALS: u32 = 4;
-
 /// A chunk of an archive. Clones share the bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ArchiveChunk(Arc<[u8]>);

@@ -6,9 +6,6 @@ use crate::State;
 use floe_model::{Allocation, JobKey, NodeId};
 use std::sync::Arc;
 
-/// The cluster version from which failed allocations are retained.
-pub const RETAINED_ALLOCS: u32 = 14;
-
 impl State {
     /// A job's allocations, including retained ones. For display; not for scheduling.
     pub fn stored_allocs_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Allocation>> + use<'_> {

@@ -1,20 +1,13 @@
 //! Operator commands on deployments, job versions and evaluations.
 
 use crate::State;
+use crate::versions;
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, DeploymentId, EvalId, Evaluation, Job, JobKey,
     deployment::{DeploymentState, DeploymentStatus},
 };
 use serde::{Deserialize, Serialize};
 
-/// The cluster version that introduces these commands, canaries, rollbacks, `depends_on`, and starting a replacement before the old
-/// allocation stops.
-pub const ROLLOUTS: u32 = 13;
-/// The cluster version from which submitting a service job again retries its failed deployment, and an update that cannot be placed has a deadline.
-pub const DEPLOYMENT_RETRIES: u32 = 14;
-/// The cluster version from which `depends_on` uses the target's current health, and interrupted or timed-out batch work does not count as
-/// done.
-pub const CURRENT_OUTCOMES: u32 = 14;
 /// The maximum number of tagged versions per job.
 pub const MAX_VERSION_TAGS: usize = 1_000;
 
@@ -128,17 +121,7 @@ pub enum RolloutRefusal {
     Multiregion(String),
 }
 
-impl RolloutChange {
-    /// Whether the change needs [`floe_model::traffic::TRAFFIC_SINCE`].
-    pub(crate) fn judges_requests(&self) -> bool {
-        matches!(self, RolloutChange::Deployment(_, DeploymentAction::PassRequests(_) | DeploymentAction::FailRequests(_)))
-    }
-
-    /// Whether the change needs [`floe_model::multiregion::MULTIREGION_SINCE`].
-    pub(crate) fn is_multiregion(&self) -> bool {
-        matches!(self, RolloutChange::Deployment(_, DeploymentAction::Region(_)))
-    }
-}
+impl RolloutChange {}
 
 impl State {
     /// The deployment's job, if the deployment needs a verdict on its requests. A first version has nothing to be compared with, and a
@@ -185,7 +168,10 @@ impl State {
         let newer = self.allocs_of_job(&key).filter(|a| a.create_index > old.create_index && a.name == old.name && !a.is_canary());
         let candidates =
             newer.filter(|a| a.next_allocation.is_empty() && (!a.is_terminal() || a.client_status == AllocClientStatus::Failed));
-        candidates.max_by_key(|a| a.create_index).filter(|_| self.cluster_version() >= ROLLOUTS && !old.is_canary()).map(|alloc| &**alloc)
+        candidates
+            .max_by_key(|a| a.create_index)
+            .filter(|_| self.cluster_version() >= versions::ROLLOUTS && !old.is_canary())
+            .map(|alloc| &**alloc)
     }
 
     /// Whether the replacement that was started while `old` kept running is healthy, so that `old` can stop.

@@ -8,11 +8,6 @@ use floe_model::{JobKey, Timestamp, Value, scaling::JobScalingEvents};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The cluster version that introduces scaling.
-pub const SCALING: u32 = 11;
-/// From this cluster version on, a system job can be scaled to 0 and back to 1.
-pub const SYSTEM_SCALING: u32 = 14;
-
 /// See [`crate::Command::ScaleJob`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ScaleJob {

@@ -7,20 +7,12 @@
 //! There is no timeout here: the replacement's node gives up on its own, which fails the replacement and ends the wait. It does
 //! not give up on a secret that it cannot read.
 
+use crate::versions;
 use crate::{State, drain::is_past_deadline};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Allocation, Timestamp,
     node::{PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS},
 };
-
-/// The cluster version from which an allocation keeps running, and keeps its services, while its successor is prefetching.
-pub const PREFETCH: u32 = 7;
-
-/// The cluster version from which prefetching includes artifacts.
-pub const ARTIFACT_PREFETCH: u32 = 9;
-
-/// The cluster version from which prefetching includes a check of the `secret` blocks.
-pub const SECRET_CHECK: u32 = 15;
 
 /// The maximum number of links to follow in a chain of allocations, each of which was replaced before it ran.
 pub(crate) const MAX_SUCCESSORS: usize = 32;
@@ -29,7 +21,7 @@ impl State {
     /// Whether a stopped allocation should keep running because its replacement is still prefetching.
     pub fn awaits_successor(&self, alloc: &Allocation) -> bool {
         let is_replaced = alloc.desired_status == AllocDesiredStatus::Stop && alloc.preempted_by_allocation.is_empty();
-        if self.cluster_version() < PREFETCH || !is_replaced || alloc.client_status != AllocClientStatus::Running {
+        if self.cluster_version() < versions::PREFETCH || !is_replaced || alloc.client_status != AllocClientStatus::Running {
             return false;
         }
         let mut newest = alloc;
@@ -74,8 +66,8 @@ impl State {
         let is_pending = alloc.desired_status == AllocDesiredStatus::Run && alloc.client_status == AllocClientStatus::Pending;
         let attribute = |name: &str| self.node(&alloc.node_id).and_then(|node| node.attributes.get(name));
         let Some(support) = attribute(PREFETCH_ATTRIBUTE) else { return false };
-        let with_secrets = self.cluster_version() >= SECRET_CHECK && attribute(floe_model::secret::CHECK_ATTRIBUTE).is_some();
-        let with_artifacts = self.cluster_version() >= ARTIFACT_PREFETCH && support == PREFETCH_WITH_ARTIFACTS;
+        let with_secrets = self.cluster_version() >= versions::SECRET_CHECK && attribute(floe_model::secret::CHECK_ATTRIBUTE).is_some();
+        let with_artifacts = self.cluster_version() >= versions::ARTIFACT_PREFETCH && support == PREFETCH_WITH_ARTIFACTS;
         is_pending && (alloc.needs_prefetch(with_artifacts) || (with_secrets && alloc.needs_secret_check())) && !alloc.has_fetched()
     }
 }

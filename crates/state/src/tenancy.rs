@@ -1,6 +1,7 @@
 //! Namespaces, node pools and the scheduler's settings. Built-in values have no rows, so upgraded and restored clusters have them too.
 
 use crate::State;
+use crate::versions;
 use floe_model::{
     Allocation, Job, JobStatus, Namespace,
     ids::{ALL_NODE_POOL, DEFAULT_NAMESPACE, DEFAULT_NODE_POOL},
@@ -10,11 +11,6 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// From this cluster version on, a namespace can be deleted while its tasks are still stopping.
-pub const DELETE_WHILE_STOPPING: u32 = 14;
-
-/// The cluster version that introduces namespaces, node pools, scheduler settings and preemption.
-pub const TENANCY: u32 = 13;
 /// The maximum number of namespaces, and separately of node pools.
 pub const MAX_ENTRIES: usize = 10_000;
 
@@ -62,11 +58,6 @@ pub enum TenancyRefusal {
     Conflict,
 }
 
-/// Whether a policy has node pool capabilities, which older servers would drop.
-pub(crate) fn has_pool_capabilities(change: &crate::acl::AclChange) -> bool {
-    matches!(change, crate::acl::AclChange::PutPolicy(policy) if policy.rules.node_pools.values().any(|rule| !rule.capabilities.is_empty()))
-}
-
 impl State {
     /// The namespace, if it exists.
     pub fn namespace(&self, name: &Namespace) -> Option<Arc<NamespaceSpec>> {
@@ -110,7 +101,7 @@ impl State {
     pub(crate) fn namespace_user(&self, name: &Namespace) -> Option<String> {
         // The allocations of a purged job count as stopping even before the scheduler has marked them.
         let is_stopping = |alloc: &Allocation| {
-            self.cluster_version() >= DELETE_WHILE_STOPPING && (alloc.is_terminal() || self.job(&alloc.job_key()).is_none())
+            self.cluster_version() >= versions::DELETE_WHILE_STOPPING && (alloc.is_terminal() || self.job(&alloc.job_key()).is_none())
         };
         let is_running = |alloc: &Allocation| alloc.namespace == *name && !alloc.client_status.is_terminal() && !is_stopping(alloc);
         self.live_jobs_reason(|job| job.namespace == *name)
@@ -136,7 +127,7 @@ impl State {
     /// The cluster's scheduler settings.
     pub fn scheduler_config(&self) -> SchedulerConfig {
         let initial = || SchedulerConfig {
-            preemption: PreemptionConfig { system: self.cluster_version() >= TENANCY, ..PreemptionConfig::default() },
+            preemption: PreemptionConfig { system: self.cluster_version() >= versions::TENANCY, ..PreemptionConfig::default() },
             memory_oversubscription: true,
             ..SchedulerConfig::default()
         };

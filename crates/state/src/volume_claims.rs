@@ -3,6 +3,7 @@
 //! A claim outlives allocations, nodes and the garbage collection of its job. A released claim remains as a preference, so that data is
 //! left behind only when its node cannot take the allocation, and the user can be warned.
 
+use crate::versions;
 use crate::{
     State,
     host_volumes::{ClaimKey, PendingAlloc},
@@ -12,14 +13,10 @@ use floe_model::{
     data_volume::{DataVolume, Mobility},
     host_volume::VolumeClaim,
     ids::alloc_index,
-    volume_mark::MARKS_SINCE,
     volume_operation::HoldReason,
 };
 use std::sync::Arc;
 
-/// The cluster version from which allocations claim every host volume and named volume that they write, and claims are released instead of
-/// deleted.
-pub const DATA_CLAIMS: u32 = 14;
 /// The maximum number of claims kept for removed jobs. Beyond it, released claims are evicted first, then the oldest.
 pub const MAX_RETAINED_CLAIMS: usize = 16_384;
 
@@ -45,7 +42,7 @@ impl State {
 
     /// The data locations of the volumes that `pending` writes. Volumes without a claim are omitted.
     pub fn data_locations(&self, pending: PendingAlloc<'_>) -> Vec<DataLocation<'_>> {
-        if self.cluster_version() < DATA_CLAIMS {
+        if self.cluster_version() < versions::DATA_CLAIMS {
             return Vec::new();
         }
         DataVolume::all(pending.job, pending.group, pending.name).into_iter().filter_map(|volume| self.locate(pending, volume)).collect()
@@ -62,7 +59,7 @@ impl State {
                 && alloc_index(&claim.alloc_name) == alloc_index(pending.name)
         };
         let in_job = own.or_else(|| self.claims_of_job(&job).filter(is_inherited).max_by_key(|claim| claim.modify_index));
-        let binds = own.is_some() || self.cluster_version() >= MARKS_SINCE;
+        let binds = own.is_some() || self.cluster_version() >= versions::MARKS_SINCE;
         let (claim, is_binding) = in_job.map(|claim| (claim, binds)).or_else(|| self.abandoned_claim(pending, &volume))?;
         let node = self.host_volume(&claim.volume_id).map_or(&claim.node_id, |row| &row.node_id);
         let must_stay = match volume.mobility(pending.group) {
@@ -81,7 +78,7 @@ impl State {
     fn abandoned_claim(&self, pending: PendingAlloc<'_>, volume: &DataVolume) -> Option<(&Arc<VolumeClaim>, bool)> {
         let job = pending.job.key();
         let has_own_data = || self.claims_of_job(&job).any(|claim| claim.alloc_name == pending.name);
-        if self.cluster_version() < MARKS_SINCE || !pending.job.parent_id.is_empty() || has_own_data() {
+        if self.cluster_version() < versions::MARKS_SINCE || !pending.job.parent_id.is_empty() || has_own_data() {
             return None;
         }
         let is_alike = |claim: &&Arc<VolumeClaim>| {

@@ -1,5 +1,6 @@
 //! Holds, which keep all allocations from mounting a volume. The scheduler and plan apply both enforce them.
 
+use crate::versions;
 use crate::{State, host_volumes::PendingAlloc};
 use floe_model::{
     AllocClientStatus, Allocation, JobKey, NodeId,
@@ -11,7 +12,7 @@ use floe_model::{
     resources::Amounts,
     task::LifecycleHook,
     volume::HOST_VOLUME,
-    volume_operation::{HoldReason, PAUSE_ATTRIBUTE, VOLUME_SETS_SINCE, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
+    volume_operation::{HoldReason, PAUSE_ATTRIBUTE, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,7 +80,7 @@ impl State {
     /// Whether an operation pauses the allocation, rather than ending it. A poststop task must run before the data is read, and a batch job's
     /// time limit would run out during a pause.
     pub(crate) fn can_pause(&self, alloc: &Allocation) -> bool {
-        self.cluster_version() >= VOLUME_SETS_SINCE
+        self.cluster_version() >= versions::VOLUME_SETS_SINCE
             && !alloc.is_terminal()
             && alloc.client_status == AllocClientStatus::Running
             && self.node(&alloc.node_id).is_some_and(|node| !node.status.is_unreachable() && node.attributes.contains_key(PAUSE_ATTRIBUTE))

@@ -1,11 +1,12 @@
 //! Which data each volume holds, according to its node.
 
+use crate::versions;
 use crate::{State, volume_operations::DataRefusal};
 use floe_model::{
     Node, NodeId, NodeStatus,
     data_volume::DataVolume,
     host_volume::VolumeClaim,
-    volume_mark::{MARKS_SINCE, MAX_HISTORY, REPORTED_ATTRIBUTE, VolumeMark},
+    volume_mark::{MAX_HISTORY, REPORTED_ATTRIBUTE, VolumeMark},
     volume_operation::{HoldReason, VolumeKey, VolumeRef},
 };
 use std::sync::Arc;
@@ -107,7 +108,7 @@ impl State {
 
     /// Whether a node marks volumes, and has not reported them since the servers were upgraded or restored.
     pub fn lacks_report_of(&self, node: &Node) -> bool {
-        self.cluster_version() >= MARKS_SINCE
+        self.cluster_version() >= versions::MARKS_SINCE
             && node.attributes.get(REPORTED_ATTRIBUTE).is_some_and(|index| index.parse() != Ok(self.restored().index))
     }
 
@@ -123,7 +124,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, Entry, Stamp, volume_operations::DataChange};
+    use crate::{Command, Entry, Stamp};
     use floe_model::volume_mark::DataRecord;
 
     #[test]
@@ -136,10 +137,9 @@ mod tests {
             assert!(state.nodes().all(|node| node.volume_records.is_empty()));
             (state.volume_marks().count(), state.nodes().any(|node| state.lacks_report_of(node)))
         };
-        run(Command::SetClusterVersion { version: MARKS_SINCE - 1 });
+        run(Command::SetClusterVersion { version: versions::MARKS_SINCE - 1 });
         assert_eq!(run(Command::RegisterNode { node: node.clone() }), (0, false));
-        assert_eq!(run(Command::SetClusterVersion { version: MARKS_SINCE }), (0, true));
+        assert_eq!(run(Command::SetClusterVersion { version: versions::MARKS_SINCE }), (0, true));
         assert_eq!(run(Command::RegisterNode { node }), (1, false));
-        assert_eq!(Command::VolumeData(Box::new(DataChange::Accept(VolumeRef::default()))).since(), MARKS_SINCE);
     }
 }

@@ -72,6 +72,20 @@ impl DataDir {
         Ok(Self { inner: Arc::new(Inner { path: path.to_owned(), _lock: file }) })
     }
 
+    /// Whether an agent has the directory open.
+    ///
+    /// # Errors
+    /// If its lock file cannot be read.
+    pub fn is_in_use(path: &Path) -> Result<bool, DataDirError> {
+        let path = path.join(Self::LOCK_FILE);
+        match std::fs::File::open(&path).map_err(TryLockError::Error).and_then(|file| file.try_lock_shared()) {
+            Ok(()) => Ok(false),
+            Err(TryLockError::WouldBlock) => Ok(true),
+            Err(TryLockError::Error(error)) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+            Err(TryLockError::Error(source)) => Err(DataDirError::Io { path, source }),
+        }
+    }
+
     /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.inner.path

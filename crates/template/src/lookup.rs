@@ -251,9 +251,6 @@ fn list_variables(name: &str, args: &[Value]) -> Result<(Dependency, Vec<Value>)
     let dependency = Dependency::Variables(variable_name(name, args)?);
     let found = match lookup(dependency.clone()) {
         Some(Found::Variables(listed)) => listed.iter().map(|(path, variable)| crate::items::metadata(path, variable)).collect(),
-        Some(Found::VariablePaths(paths)) => {
-            paths.iter().filter_map(|path| variable_items(path).map(|variable| crate::items::metadata(path, &variable))).collect()
-        }
         _ => Vec::new(),
     };
     Ok((dependency, found))

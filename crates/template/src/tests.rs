@@ -199,11 +199,6 @@ fn any_variable_can_be_requested_from_any_namespace() {
     assert_eq!(missing, ["app/db", "app/db@prod"].map(|name| Dependency::Variable(name.to_owned())).into());
     let source = "{{ with nomadVar \"app/db@prod\" }}{{ .k }} {{ .Metadata.Path }}{{ end }}";
     assert_eq!(render_text(source, vec![variable("app/db@prod", &[("k", "v")])]), "v app/db");
-    let paths = (Dependency::Variables(String::new()), Found::VariablePaths(vec!["a".to_owned(), "b".to_owned()]));
-    assert_eq!(
-        render_text("{{ nomadVarList }}", vec![paths, variable("a", &[]), (Dependency::Variable("b".to_owned()), Found::Absent)]),
-        "[a]"
-    );
     assert!(render_error("{{ nomadVar \"nomad/jobs@default.eu\" }}", vec![]).contains("not supported yet"));
 }
 

@@ -136,8 +136,6 @@ pub enum Found {
     Variable(Arc<VariableItems>),
     /// Variables by path. They have items only for [`Dependency::VariableTree`].
     Variables(Arc<BTreeMap<String, VariableItems>>),
-    /// The paths to read one by one, as a fallback for older servers that cannot list variables.
-    VariablePaths(Vec<String>),
     /// Vault's whole response.
     Vault(Arc<serde_json::Value>),
     /// The instances of a service.
@@ -160,7 +158,6 @@ impl fmt::Debug for Found {
             Found::Absent => "Absent",
             Found::Variable(_) => "Variable(..)",
             Found::Variables(_) => "Variables(..)",
-            Found::VariablePaths(_) => "VariablePaths(..)",
             Found::Vault(_) => "Vault(..)",
             Found::Service(_) => "Service(..)",
             Found::Services(_) => "Services(..)",

@@ -76,11 +76,6 @@ impl ApiError {
         matches!(self, ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. })
     }
 
-    /// Whether some servers do not support idempotency tokens yet. The write was not applied.
-    pub(super) fn is_ahead_of_cluster(&self) -> bool {
-        matches!(self, ApiError::Refused { reason: Some(Reason::AheadOfCluster), .. })
-    }
-
     /// Whether the connection failed, so the request was never sent.
     pub fn is_nobody_there(&self) -> bool {
         matches!(self, ApiError::Unreachable { source, .. } if source.is_connect())
@@ -94,11 +89,6 @@ impl ApiError {
             ApiError::Refused { status: 501, .. } => true,
             _ => false,
         }
-    }
-
-    /// Whether the agent, or the cluster version, is too old for the request.
-    pub fn is_unsupported(&self) -> bool {
-        self.is_unknown_route() || self.is_ahead_of_cluster()
     }
 
     /// Whether the requested object does not exist.

@@ -8,7 +8,7 @@ pub(crate) const TASK_MEMORY_MB: i64 = 128;
 pub(crate) const TASK_DISK_MB: i64 = 300;
 const CORES: u16 = 16;
 
-const ATTRIBUTES: [(&str, &str); 23] = [
+const ATTRIBUTES: [(&str, &str); 24] = [
     ("cpu.arch", "amd64"),
     ("cpu.frequency", "2450"),
     ("cpu.modelname", "AMD EPYC 7763 64-Core Processor"),
@@ -28,6 +28,7 @@ const ATTRIBUTES: [(&str, &str); 23] = [
     ("storage.quotas", "false"),
     ("unique.storage.volume", "/var/lib/floe"),
     (floe_model::child_job::CHILD_JOBS_ATTRIBUTE, "true"),
+    (floe_model::failover::FAILOVER_ATTRIBUTE, "true"),
     (floe_model::identity::NODE_ATTRIBUTE, "true"),
     (floe_model::node::CHANGE_SCRIPT_ATTRIBUTE, floe_model::node::SCRIPT_ON_FIRST_RENDER),
     (floe_model::node::HOST_NAMESPACES, "false"),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Show the cluster version, a pending upgrade, outdated clients and the old behaviours in force
+    /// Show the cluster version, a pending upgrade and outdated clients
     Status {
         /// Print JSON
         #[arg(long)]

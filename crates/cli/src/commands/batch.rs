@@ -92,12 +92,7 @@ async fn wait_until_dead(client: &ApiClient, id: &str) -> anyhow::Result<bool> {
 
 /// The next launch of the stored job, by the server's clock.
 pub(super) async fn next_launch(client: &ApiClient, job: &Job) -> Result<Option<Timestamp>, ApiError> {
-    match client.call(floe_api::route::endpoint::NextPeriodicLaunch(job.id.to_string()), &[], &()).await {
-        Ok(status) => Ok(status.value.next_launch),
-        // Older servers lack this route.
-        Err(error) if error.is_not_found() => Ok(floe_control::cron::next_launch(job, Timestamp(output::now_nanos()))),
-        Err(error) => Err(error),
-    }
+    Ok(client.call(floe_api::route::endpoint::NextPeriodicLaunch(job.id.to_string()), &[], &()).await?.value.next_launch)
 }
 
 /// Describes how a periodic or parameterized job that was just submitted is launched. The submission has succeeded, so this cannot fail.
@@ -161,11 +156,7 @@ pub(super) async fn show_parent(client: &ApiClient, job: &Job, verbose: bool) ->
 async fn runs(client: &ApiClient, job: &Job, mut children: Vec<JobListStub>, verbose: bool) -> anyhow::Result<View> {
     children.sort_by_key(|child| std::cmp::Reverse(child.submit_time));
     let shown = if verbose { children.len() } else { SHOWN_CHILDREN };
-    let runs = match client.call(floe_api::route::endpoint::JobRuns(job.id.to_string()), &[("all", verbose.to_string())], &()).await {
-        // Older servers lack this route.
-        Err(error) if error.is_not_found() => Vec::new(),
-        response => response?.value,
-    };
+    let runs = client.call(floe_api::route::endpoint::JobRuns(job.id.to_string()), &[("all", verbose.to_string())], &()).await?.value;
     let outcomes: std::collections::BTreeMap<_, _> = runs.iter().map(|run| (&run.job_id, run.status.as_str())).collect();
     let view = table(["ID", "Status", "Failed Allocations", "Submit Date", "Outcome"], children.iter().take(shown), |child| {
         let failed: i64 = child.job_summary.iter().flat_map(|summary| summary.summary.values()).map(|group| group.failed).sum();

@@ -5,53 +5,34 @@ mod steps;
 use super::compose::{Project, inspect_image, is_usable, named_volumes, print_notes};
 use crate::{
     args::{Global, convert::ConvertArgs},
-    compat,
     files::{create_private_dir, write_atomic},
     output,
 };
 use anyhow::{Context, anyhow, bail};
 use floe_api::{ApiClient, Rows};
 use floe_compose::{Build, Conversion, Facts, Item, JobFile, Options, Variable};
-use floe_jobspec::{Format, NoFiles, ParseInput};
-use floe_model::{app::pinned_node, behaviour::Behaviour, container::compose::COMPOSE_ATTRIBUTE};
+use floe_model::app::pinned_node;
 use std::{collections::BTreeMap, fs, path::PathBuf, process::ExitCode, time::Duration};
 
 /// How long to wait for the list of nodes. Conversion also works without a cluster.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A job that can be planned only if all servers know the `compose` block.
-const PROBE_JOB: &str = r#"
-job "floe-convert-probe" {
-  group "probe" {
-    task "probe" {
-      driver = "docker"
-      config {
-        image = "probe"
-        compose { project = "probe" }
-      }
-    }
-  }
-}
-"#;
 
 pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Result<ExitCode> {
     if let Some(file) = nix_file(args) {
         return super::short_form::convert(&file, args);
     }
     let (project, mut facts) = (Project::read(&args.files, args.name.as_deref(), &args.compose, None)?, Facts::default());
-    let mut is_upgraded = false;
+    let mut has_cluster = false;
     if let Some(app) = &project.app {
         output::warning(&format!("x-floe.app is not carried over: add the line app = {app:?} to each job file"));
     }
-    let draft = project.convert(Options::job_files(args.full, is_upgraded), args.compose.node.as_deref(), &facts)?;
+    let draft = project.convert(Options::job_files(args.full, has_cluster), args.compose.node.as_deref(), &facts)?;
     let mut node = draft.node.clone();
     match default_node(global, &draft.project).await {
         Ok((client, first, current)) => {
-            match check_compose_support(&client, node.as_deref()).await {
-                Ok(()) => is_upgraded = true,
-                Err(error) => output::warning(&format!("the jobs are written for an older cluster: {error:#}")),
-            }
+            has_cluster = true;
             gather(&client, node.as_deref().unwrap_or(&first), &draft, &mut facts).await;
-            if node.is_none() && project.convert(Options::job_files(args.full, is_upgraded), None, &facts)?.needs_node {
+            if node.is_none() && project.convert(Options::job_files(args.full, has_cluster), None, &facts)?.needs_node {
                 output::line(format!("The project runs on the node {first}; -node chooses another."));
                 node = Some(first);
             }
@@ -66,11 +47,11 @@ pub(super) async fn command(global: &Global, args: &ConvertArgs) -> anyhow::Resu
         }
         Err(error) => output::warning(&format!("the project's images and volumes were not looked up: {error}")),
     }
-    let conversion = project.convert(Options::job_files(args.full, is_upgraded), node.as_deref(), &facts)?;
+    let conversion = project.convert(Options::job_files(args.full, has_cluster), node.as_deref(), &facts)?;
     project.write(&conversion, args.force)?;
     print_notes("Not carried over", &conversion.skipped);
     print_notes("Notes", &conversion.notes);
-    steps::print(&conversion, &project, (&project.files, &args.compose.env_file), is_upgraded, conversion.needs_node && node.is_none());
+    steps::print(&conversion, &project, (&project.files, &args.compose.env_file), has_cluster, conversion.needs_node && node.is_none());
     Ok(ExitCode::SUCCESS)
 }
 
@@ -97,23 +78,6 @@ async fn default_node(global: &Global, project: &str) -> anyhow::Result<(ApiClie
     let current = job.as_ref().ok().and_then(pinned_node);
     let name = usable.map(|node| node.name).min_by_key(|name| (Some(name.as_str()) != current, name.clone()));
     Ok((client, name.context("the pool default has no eligible node")?, current.map(str::to_owned)))
-}
-
-/// Asks the servers, and the named node or else every usable one.
-async fn check_compose_support(client: &ApiClient, named: Option<&str>) -> anyhow::Result<()> {
-    anyhow::ensure!(!compat::keeps_old(Behaviour::ConvertedJobs), "FLOE_COMPAT is 0.1.0");
-    for stub in client.nodes(Rows::default()).await? {
-        let is_candidate = named.map_or(is_usable(&stub), |name| stub.name == name);
-        if is_candidate && !client.node(stub.id.as_str()).await?.attributes.contains_key(COMPOSE_ATTRIBUTE) {
-            bail!("node {} is not upgraded", stub.name);
-        }
-    }
-    let job = {
-        let (variables, limits) = Default::default();
-        let input = ParseInput { source: PROBE_JOB, name: "probe", format: Format::Hcl2, files: &NoFiles, variables, limits };
-        floe_jobspec::parse_jobs(&input).map_err(|error| anyhow!("{error:?}"))?.jobs.into_iter().next().context("the probe has no job")?
-    };
-    client.plan_job(job, false).await.map(drop).context("plan a job with a compose block")
 }
 
 async fn gather(client: &ApiClient, node: &str, draft: &Conversion, facts: &mut Facts) {

@@ -48,13 +48,6 @@ async fn read(client: &ApiClient, job: &str) -> anyhow::Result<Vec<ReplicatedGro
     Ok(client.call(endpoint::JobFailover(job.to_owned()), &[], &()).await?.value)
 }
 
-/// Older servers would ignore `-at`, and restore the latest dump.
-pub(super) async fn check_knows_archives(client: &ApiClient) -> anyhow::Result<()> {
-    let response = client.call(endpoint::JobFailover("-".to_owned()), &[], &()).await;
-    ensure!(!response.is_err_and(|error| error.is_unsupported()), "-at needs servers that are upgraded");
-    Ok(())
-}
-
 fn request(database: &DatabaseArgs, action: FailoverAction) -> FailoverRequest {
     let mut request = FailoverRequest::default();
     (request.action, request.task_group) = (action.as_str().to_owned(), database.group.clone().unwrap_or_default());

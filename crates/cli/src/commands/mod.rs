@@ -52,7 +52,6 @@ mod rollout;
 mod scaling;
 mod scheduler_config;
 mod scope;
-mod scripts;
 mod server;
 mod service;
 mod short_form;
@@ -91,9 +90,19 @@ pub(crate) use plan::EXIT_ERROR as PLAN_EXIT_ERROR;
 /// Runs a command. The exit code is 0 on success, 2 if a submitted job did not start or an inventory differs from its cluster, and 1
 /// otherwise. Some commands, such as `job plan`, `doctor` and `alloc exec`, have their own exit codes.
 pub(crate) fn run(mut cli: Cli) -> anyhow::Result<ExitCode> {
-    crate::compat::selected()?;
+    refuse_old_script()?;
     project::select(&mut cli.global, &cli.command)?;
     dispatch(cli)
+}
+
+/// A script that asks for the behaviour of an earlier version would otherwise get other results and exit codes without a word.
+fn refuse_old_script() -> anyhow::Result<()> {
+    let version = std::env::var("FLOE_COMPAT").unwrap_or_default();
+    anyhow::ensure!(
+        ["", "0.5.0", "0.6.0"].contains(&version.as_str()),
+        "FLOE_COMPAT is no longer supported: unset it, after the steps for 0.6.0 in the changelog"
+    );
+    Ok(())
 }
 
 fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {

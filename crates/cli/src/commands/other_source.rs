@@ -17,8 +17,7 @@ pub(super) struct OtherSource {
 pub(super) async fn find(global: &Global, client: &ApiClient) -> anyhow::Result<Option<OtherSource>> {
     let Some(app) = global.named_app.clone().filter(|_| stated_namespace(global).is_none()) else { return Ok(None) };
     let found = match compare(client, &app).await {
-        // The servers are older, or the token may only use variables.
-        Err(error) if error.is_unsupported() => return Ok(None),
+        // The token may only use variables.
         Err(ApiError::Refused { status: 403 | 404, .. }) => return Ok(None),
         found => found.with_context(|| format!("read the source of app {app:?}"))?,
     };

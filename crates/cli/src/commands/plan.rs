@@ -69,19 +69,6 @@ async fn plan(client: ApiClient, sources: &[Source], args: &JobPlanArgs) -> anyh
     Ok(ExitCode::from(code))
 }
 
-/// Prints the plan of each job. Returns whether submitting them would change anything.
-pub(super) async fn show_all(client: &ApiClient, sources: &[Source], verbose: bool) -> anyhow::Result<bool> {
-    let mut has_any_changes = false;
-    for source in sources {
-        let mut response = request(client, source, sources.len()).await?;
-        source.plan_warnings.get_or_init(|| response.warnings.clone());
-        has_any_changes |= has_changes(&response);
-        show(client, &source.job, sources.len(), &mut response, verbose).await?;
-        output::line("");
-    }
-    Ok(has_any_changes)
-}
-
 async fn request(client: &ApiClient, source: &Source, job_count: usize) -> anyhow::Result<JobPlanResponse> {
     let client = job_client(client, &source.job);
     let job = source.resolved_job(&client, Transfer::Skip).await?;

@@ -3,13 +3,12 @@
 use super::resolve;
 use crate::{
     args::problems::{NotifyCommand, ProblemsArgs, SilenceArgs, SilenceCommand},
-    compat,
     output::{self, REGION, View, row, table},
 };
 use anyhow::bail;
 use floe_api::{
     ApiClient, ApiError,
-    problems::{ADVISORY_KINDS, NotificationTestDetails, SilenceRequest},
+    problems::{NotificationTestDetails, SilenceRequest},
     route::{
         Endpoint, RouteSpec,
         endpoint::{AddSilence, ProblemHistory, Problems, RemoveSilence, Silences, TestNotifications},
@@ -17,7 +16,6 @@ use floe_api::{
 };
 use floe_model::{
     Job, Nanos,
-    behaviour::Behaviour,
     ids::DEFAULT_NAMESPACE,
     problem::{Problem, Silence, by_cause},
 };
@@ -144,21 +142,7 @@ pub(super) async fn command(client: &ApiClient, args: &ProblemsArgs) -> anyhow::
     let view = View::json_or(args.json, &problems, |all| {
         if args.verbose { View::paragraphs(all.iter().map(describe)) } else { folded(all) }.or("No problems")
     })?;
-    Ok(if has_fault(client, &problems).await? { view.exit(EXIT_PROBLEMS) } else { view })
-}
-
-/// Whether the problems count for the exit code. The health scripts of a cluster from before 0.4.0 do not expect advice.
-async fn has_fault(client: &ApiClient, problems: &[Problem]) -> anyhow::Result<bool> {
-    if problems.is_empty() || !problems.iter().all(|problem| ADVISORY_KINDS.contains(&problem.kind.as_str())) {
-        return Ok(!problems.is_empty());
-    }
-    if compat::keeps_old(Behaviour::AdviceExitCode) {
-        return Ok(false);
-    }
-    if compat::keeps_old(Behaviour::AdviceByCluster) {
-        return Ok(true);
-    }
-    Ok(!fetch(client, vec![namespace_query(client), ("faults", "true".to_owned())]).await?.is_empty())
+    Ok(if problems.is_empty() { view } else { view.exit(EXIT_PROBLEMS) })
 }
 
 pub(super) async fn silence(client: &ApiClient, command: &SilenceCommand) -> anyhow::Result<View> {

@@ -119,10 +119,7 @@ pub(super) struct Selected {
 
 /// The releases of the namespace, newest first.
 pub(super) async fn releases(client: &ApiClient) -> anyhow::Result<Vec<Release>> {
-    match client.call(endpoint::Releases, &[], &()).await {
-        Err(error) if error.is_unsupported() => bail!("the servers are too old for releases: upgrade them, or use floe job revert"),
-        listed => Ok(listed?.value),
-    }
+    Ok(client.call(endpoint::Releases, &[], &()).await?.value)
 }
 
 /// The app of the argument, which may also be one of its jobs, or else that of the directory.

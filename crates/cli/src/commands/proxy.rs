@@ -4,7 +4,7 @@ use crate::{
     args::proxy::{Destination, ProxyArgs},
     output,
 };
-use anyhow::{Context, bail};
+use anyhow::Context;
 use floe_api::{ApiClient, client::ProxyError};
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{net::SocketAddr, process::ExitCode, time::Duration};
@@ -21,12 +21,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Serves the local port until the command is interrupted.
 pub(super) async fn command(client: &ApiClient, args: &ProxyArgs) -> anyhow::Result<ExitCode> {
     let Destination { service, port } = &args.destination;
-    match client.check_proxy(service, port.as_deref()).await {
-        Err(error) if error.is_unknown_route() => {
-            bail!("the agent at {} is too old for floe proxy: upgrade it", client.address())
-        }
-        checked => checked?,
-    }
+    client.check_proxy(service, port.as_deref()).await?;
     let listener = TcpListener::bind(args.listen).await.with_context(|| format!("listen on {}", args.listen))?;
     let address = listener.local_addr().context("read the local address")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;

@@ -59,8 +59,6 @@ pub(super) struct Scope {
     pub(super) is_quiet: bool,
     /// Leaves out all jobs but these, and the apps that they are part of.
     pub(super) only: Option<BTreeSet<JobKey>>,
-    /// Submits an app job by job if its release would finalize an upgrade.
-    pub(super) holds_upgrade: bool,
 }
 
 /// The declared jobs of one namespace: their order, their file names and sources by ID, and whether every job file could be read.
@@ -80,13 +78,13 @@ pub(super) fn command(global: &Global, args: &JobReconcileArgs) -> ExitCode {
 }
 
 pub(super) async fn reconcile(client: ApiClient, args: &JobReconcileArgs) -> anyhow::Result<ExitCode> {
-    let scope = Scope { holds_upgrade: Path::new(TRIAL_MARKER).exists(), ..Scope::default() };
+    let scope = Scope::default();
     Ok(run(&client, args, &scope).await?.exit_code(args.dry_run))
 }
 
 /// The jobs that differ from the directory. Changes and prints nothing.
 pub(super) async fn compare(client: &ApiClient, args: &JobReconcileArgs) -> anyhow::Result<OutcomeCounts> {
-    let scope = Scope { is_quiet: true, holds_upgrade: true, only: None };
+    let scope = Scope { is_quiet: true, only: None };
     run(client, &JobReconcileArgs { dry_run: true, ..args.clone() }, &scope).await
 }
 
@@ -114,7 +112,6 @@ pub(super) async fn run(client: &ApiClient, args: &JobReconcileArgs, scope: &Sco
     for job in existing.iter().filter(|job| job.meta.as_ref().and_then(owner_of) == Some(owner.name())) {
         namespaces.entry(job.namespace.to_string()).or_default();
     }
-    let avoids_releases = scope.holds_upgrade && apps::lacks_releases(client).await?;
     let mut runs = Vec::new();
     let mut is_held_back = false;
     for (namespace, declared) in namespaces {
@@ -126,7 +123,6 @@ pub(super) async fn run(client: &ApiClient, args: &JobReconcileArgs, scope: &Sco
             shared: &shared,
             args,
             scope,
-            avoids_releases,
         };
         is_held_back |= run.is_held_back().await.with_context(|| format!("list the jobs of namespace {namespace}"))?;
         runs.push((namespace, run));
@@ -239,10 +235,10 @@ pub(super) async fn wait_for_leader(client: &ApiClient, timeout: Nanos) -> anyho
     }
 }
 
-/// Whether the cluster should be recovered before it gets jobs. Older servers, and tokens without operator access, cannot tell.
+/// Whether the cluster should be recovered before it gets jobs. A token without operator access cannot tell.
 pub(super) async fn recovery_status(client: &ApiClient) -> anyhow::Result<RecoveryStatus> {
     match client.call(endpoint::RecoveryStatus, &[], &()).await {
-        Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(RecoveryStatus::default()),
+        Err(ApiError::Refused { status: 403, .. }) => Ok(RecoveryStatus::default()),
         response => Ok(response.context("check whether the cluster must be recovered first")?.value),
     }
 }
@@ -291,7 +287,6 @@ struct Reconciler<'a> {
     shared: &'a SharedFiles,
     args: &'a JobReconcileArgs,
     scope: &'a Scope,
-    avoids_releases: bool,
 }
 
 impl Reconciler<'_> {

@@ -7,9 +7,9 @@ use super::{
 };
 use crate::{
     args::{Global, app::ConsentArgs},
-    compat, output,
+    output,
 };
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use floe_api::{
     ApiClient, ApiError,
     apps::NEEDS_CONSENT,
@@ -18,7 +18,6 @@ use floe_api::{
 };
 use floe_model::{
     Job,
-    behaviour::Behaviour,
     stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY, written_volumes},
     tenancy::NamespaceSpec,
 };
@@ -26,11 +25,10 @@ use std::path::Path;
 
 pub(super) type Query = Vec<(&'static str, String)>;
 
-/// What the flags allow a release. Earlier releases of floe refused none of it.
+/// What the flags allow a release.
 pub(super) fn consent(args: &ConsentArgs) -> Query {
-    let all = compat::keeps_old(Behaviour::Consent).then(|| "*".to_owned());
-    let leave = args.leave.iter().chain(&all).map(|name| ("leave", name.clone()));
-    leave.chain(args.take_over.iter().chain(&all).map(|name| ("take_over", name.clone()))).collect()
+    let leave = args.leave.iter().map(|name| ("leave", name.clone()));
+    leave.chain(args.take_over.iter().map(|name| ("take_over", name.clone()))).collect()
 }
 
 /// The query of a deploy's requests.
@@ -118,10 +116,7 @@ pub(super) async fn require_stage(client: &ApiClient, name: &str) -> anyhow::Res
 
 /// Creates the named app in the namespace of `client`, unless it exists.
 pub(super) async fn create_app(client: &ApiClient, name: &str, query: &Query) -> anyhow::Result<()> {
-    match client.call(endpoint::CreateApp(name.to_owned()), query, &()).await {
-        Err(error) if error.is_unsupported() => bail!("the servers are too old for the named app {name:?}: upgrade them"),
-        created => created.map(drop).with_context(|| format!("create app {name:?}")),
-    }
+    client.call(endpoint::CreateApp(name.to_owned()), query, &()).await.map(drop).with_context(|| format!("create app {name:?}"))
 }
 
 /// Creates the named app or the stage that `global` selects, unless it exists.

@@ -4,7 +4,7 @@ use super::{
     app::{self, Subject},
     client, release,
     rollout::confirm,
-    scope, scripts,
+    scope,
 };
 use crate::{
     args::{Global, stage::StageCommand},
@@ -56,11 +56,7 @@ async fn remove(global: &Global, client: &ApiClient, name: &str, is_confirmed: b
     app::doomed(&contents).print();
     ensure!(is_confirmed || confirm(&format!("Delete stage {name:?}?"))?, "cancelled");
     let namespace = client.call(endpoint::ReadNamespace(client.namespace().unwrap_or(name).to_owned()), &[], &()).await?.value;
-    match subject {
-        _ if subject.delete(client).await? => {}
-        Subject::App(app) => scripts::delete_app(client, app, false).await?,
-        Subject::Stage(_) => scripts::delete_stage(client, &namespace).await?,
-    }
+    subject.delete(client).await?;
     Ok(app::remains(client, &contents, namespace.meta.contains_key(TEMPORARY_BACKUPS_KEY))
         .then(View::line(format!("Removed stage {name:?}"))))
 }

@@ -54,7 +54,7 @@ pub(super) fn command(global: &Global, args: &JobStatusArgs) -> anyhow::Result<E
 /// or if a job does: jobs take precedence, and `job status` handles them.
 async fn find(client: &ApiClient, prefix: &str) -> anyhow::Result<Option<(&'static str, String)>> {
     let matches = match client.call(Search, &[], &SearchRequest { prefix: prefix.to_owned(), context: "all".to_owned() }).await {
-        // Fall back to `job status`: older servers have no search API, and `job status` reports a missing permission itself.
+        // Fall back to `job status`: it reports a missing permission itself.
         Err(ApiError::Refused { status: 403 | 501, .. }) => return Ok(None),
         response => response?.value.matches,
     };

@@ -1,7 +1,7 @@
 //! Sends an image or a Nix closure to the servers: only the blobs that they lack, in compressed chunks, resuming after an interruption.
 
 use crate::output::{self, Progress};
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use flate2::{Compression, write::GzEncoder};
 use floe_api::{
     ApiClient, ApiError,
@@ -169,12 +169,7 @@ impl Sender<'_> {
 
     /// Asks the server what it lacks, and sends that.
     async fn round(&self) -> anyhow::Result<Round> {
-        let status = match self.client.call(endpoint::PutUpload, &[], &self.request).await {
-            Err(error) if error.is_unknown_route() => {
-                bail!("the cluster does not support uploads yet: upgrade it")
-            }
-            status => status?.value,
-        };
+        let status = self.client.call(endpoint::PutUpload, &[], &self.request).await?.value;
         if status.stored {
             return Ok(Round::Stored);
         } else if status.missing.is_empty() {

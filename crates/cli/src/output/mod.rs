@@ -84,6 +84,9 @@ pub(crate) fn error(error: &anyhow::Error) {
     let is_last = |error: &(dyn std::error::Error + 'static)| {
         matches!(error.downcast_ref::<floe_api::ApiError>(), Some(floe_api::ApiError::Unreachable { .. }))
     };
+    if error.downcast_ref().is_some_and(floe_api::ApiError::is_unknown_route) {
+        text.insert_str(0, "the agent does not support this command, and may need an upgrade: ");
+    }
     for (_, cause) in error.chain().zip(error.chain().skip(1)).take_while(|(parent, _)| !is_last(*parent)) {
         let cause = cause.to_string();
         if !text.ends_with(&cause) {

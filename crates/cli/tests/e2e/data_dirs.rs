@@ -7,6 +7,7 @@ mod archive;
 mod dumps;
 pub(crate) mod files;
 mod snapshots;
+mod upgrade;
 
 use crate::{
     agent::{Agent, AgentBuilder},
@@ -165,10 +166,6 @@ fn check_fixture(archive: &Path) {
     world(|world| {
         let (agent, mut expected) = unpack(world, archive);
         let mut found = server_only_summary(world, &agent);
-        // Variables did not exist before version 5, nor volumes before version 8.
-        for table in ["variables", "volumes"].into_iter().filter(|table| expected.get(*table).is_none()).collect::<Vec<_>>() {
-            expected[table] = json!([]);
-        }
         if expected["version"] != CLUSTER_VERSION {
             // Rows may have gained fields since then, which changes the digest. Everything else must match.
             for summary in [&mut expected, &mut found] {
@@ -222,73 +219,6 @@ fn a_data_folder_of_any_version_is_read_whole_and_goes_on() {
         eprintln!("{}", archive.display());
         check_fixture(&archive);
     }
-}
-
-#[test]
-fn upgrade_is_held_until_a_command_or_a_released_feature_finalizes_it() {
-    for line in ["operator upgrade finalize", "deploy -detach plain.json", "job run -detach compressed.json"] {
-        world(|world| {
-            let (agent, _) = unpack(world, &Path::new(FIXTURES).join("d2415432/folder.tar.gz"));
-            agent.start();
-            let floe = |line: &str| {
-                let mut command = world.command(&line.split(' ').collect::<Vec<_>>());
-                command.current_dir(world.dir());
-                run(command)
-            };
-            let version = || floe("operator upgrade status -json").json()["ClusterVersion"].clone();
-            let plain = crate::job::web("site").with_service("site", &[]).copies(0);
-            world.file("plain.json", json!({ "Job": plain.json() }).to_string());
-            let compressed = plain.group(|group| {
-                group["Services"][0]["Hostnames"] = json!(["site.test"]);
-                group["Services"][0]["Ingress"] = json!({ "Compress": true });
-            });
-            world.file("compressed.json", json!({ "Job": compressed.json() }).to_string());
-            for harmless in
-                ["job run -detach plain.json", "job plan compressed.json", "deploy -dry-run compressed.json", "problems -since 1h"]
-            {
-                floe(harmless).fails(i32::from(harmless.starts_with("job plan")), &[]);
-                assert_eq!(version(), 14, "{harmless}");
-            }
-            assert!(floe("job plan compressed.json").stdout.contains("+ Compress"));
-            assert!(floe("operator upgrade status").ok().contains("floe operator upgrade finalize"));
-
-            let is_old = |name: &str| {
-                let status = floe("operator upgrade status -json").json();
-                status["OldBehaviours"].as_array().unwrap().iter().any(|old| old["Name"] == name)
-            };
-            let names = ["releases", "apps", "app-guards", "site-tolerances", "uploads", "consent"];
-            assert_eq!(names.map(is_old), [true, true, true, true, false, false]);
-
-            floe(line).ok();
-            let expected = if line.ends_with("finalize") { CLUSTER_VERSION } else { 15 };
-            assert_eq!(version(), expected, "{line}");
-            assert_eq!(names.map(is_old), [false, expected == 15, true, true, false, false], "{line}");
-            let mut script = world.command(&["operator", "upgrade", "status"]);
-            script.env("FLOE_COMPAT", "0.4.0");
-            let listed = run(script).ok();
-            let shown = ["An unnamed app gets warnings", "\nconsent ", "\ndeploy-as-release "].map(|text| listed.contains(text));
-            assert_eq!(shown, [true, true, false], "{listed}");
-            let file = agent.data().join("server/cluster-version");
-            eventually("the version is recorded", || (fs::read_to_string(&file).ok()? == format!("{expected}\n")).then_some(()));
-            let check = format!("operator upgrade check -data-dir {}", agent.data().display());
-            floe(&check).ok();
-            fs::write(&file, (CLUSTER_VERSION + 1).to_string()).unwrap();
-            floe(&check).fails(1, &["keep the newer floe"]);
-        });
-    }
-}
-
-#[test]
-fn a_deploy_that_needs_the_finalized_upgrade_is_not_in_doubt() {
-    world(|world| {
-        let (agent, _) = unpack(world, &Path::new(FIXTURES).join("0b91ab73/folder.tar.gz"));
-        agent.start();
-        let app = r#"{ app = { name = "wiki"; image = "wiki.invalid/wiki:1"; workers.index = "index"; volumes.pages = "/data"; }; }"#;
-        let file = world.file("wiki/jobs.nix", app);
-        let refused = world.floe(&["deploy", "-detach", file.to_str().unwrap()]);
-        assert!(!refused.stderr.contains("may have started"), "{}", refused.stderr);
-        refused.fails(1, &["floe operator upgrade finalize"]);
-    });
 }
 
 /// The contents of all files under a directory, with two exceptions: the lock file, where every starting agent writes its PID, and the Raft

@@ -43,3 +43,26 @@ fn plain_files_are_deployed_without_nix() {
         assert_eq!(agent.api().get("/v1/job/once")["Version"], 0);
     });
 }
+
+#[test]
+fn a_file_makes_one_release_for_each_of_its_namespaces() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let deploy = |second: &str, flags: &[&str]| {
+            let job = |id: &str, namespace: &str| {
+                let task = r#"{ driver = "raw_exec"; config.command = "/bin/true"; }"#;
+                format!(r#"job.{id} = {{ type = "batch"; namespace = "{namespace}"; group.g.task.t = {task}; }};"#)
+            };
+            let file = world.file("jobs.nix", format!("{{ {} {} }}", job("one", "default"), job("two", second)));
+            world.floe(&[&["deploy"], flags, &[file.to_str().unwrap()]].concat())
+        };
+        deploy("team", &[]).fails(1, &["team"]);
+        assert_eq!(agent.api().get("/v1/jobs?namespace=*"), serde_json::json!([]), "a refusal of one namespace changes no other");
+        world.floe(&["namespace", "apply", "team"]).ok();
+        deploy("team", &["-upgrade", "data"]).fails(1, &["need a file with one namespace"]);
+        deploy("team", &[]).ok();
+        for (namespace, app) in [("default", "one"), ("team", "two")] {
+            assert_eq!(agent.api().get(&format!("/v1/release/{app}?namespace={namespace}"))["Status"], "successful");
+        }
+    });
+}

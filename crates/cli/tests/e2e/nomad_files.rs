@@ -36,7 +36,7 @@ const JOB: &str = r#"job "shop" {
 "#;
 
 #[test]
-fn both_default_service_names_resolve_and_existing_jobs_keep_their_name() {
+fn both_default_service_names_resolve() {
     world(|world| {
         let agent = world
             .agent("n1")
@@ -57,8 +57,6 @@ fn both_default_service_names_resolve_and_existing_jobs_keep_their_name() {
 
         let old = JOB.replace("shop", "old");
         run(&old.replace("# NAME", "name = \"old-web-group\""));
-        run(&old);
-        assert_eq!(agent.api().get("/v1/job/old")["Version"], 0);
         assert_eq!(["old-web", "old-web-group"].map(resolve), ["old-web-group"; 2]);
         assert!(resolve("old-web-group-group").is_null());
     });

@@ -1,6 +1,7 @@
-//! Runs the scripts of formats/scripts, whose results are those of the releases. formats/README.md describes them.
+//! Runs the scripts of formats/scripts, whose results are those of the previous release. formats/README.md describes them.
 
 use crate::{
+    agent::Agent,
     command::{FLOE, run},
     data_dirs::files::older_floe,
     keyring::wait_keys_settled,
@@ -16,7 +17,8 @@ const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../formats/scri
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Older {
     Nothing,
-    Everything,
+    /// The cluster was created by the older build and upgraded, and returns to it at the line `upgrade`.
+    AfterRollback,
     UntilUpgrade,
     /// Only the agent is upgraded.
     Cli,
@@ -33,7 +35,16 @@ fn play(name: &str, script: &str, older: Older) {
         }
         let agent = if older == Older::Nothing { builder.start() } else { builder.older_build().start() };
         wait_keys_settled(&agent);
-        let mut cli = if older == Older::Nothing { FLOE.to_owned() } else { older_floe() };
+        let restart = |change: fn(&Agent)| {
+            agent.terminate();
+            change(&agent);
+            agent.start();
+            wait_keys_settled(&agent);
+        };
+        if older == Older::AfterRollback {
+            restart(Agent::upgrade);
+        }
+        let mut cli = if matches!(older, Older::Nothing | Older::AfterRollback) { FLOE.to_owned() } else { older_floe() };
         for line in script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if line != "upgrade" {
                 let (code, text) = line.split_once(' ').unwrap();
@@ -41,38 +52,30 @@ fn play(name: &str, script: &str, older: Older) {
                 shell.current_dir(world.dir()).env("SCRIPTS", DIRECTORY).env("CLI", &cli);
                 let outcome = run(shell);
                 assert_eq!(outcome.code, Some(code.parse().unwrap()), "{name}, older: {older:?}: {text}: {outcome:#?}");
-            } else if matches!(older, Older::UntilUpgrade | Older::Cli) {
-                agent.terminate();
-                agent.upgrade();
-                agent.start();
-                wait_keys_settled(&agent);
-                if older == Older::UntilUpgrade {
-                    cli = FLOE.to_owned();
-                }
+            } else if older != Older::Nothing {
+                restart(if older == Older::AfterRollback { Agent::roll_back } else { Agent::upgrade });
+                cli = if older == Older::UntilUpgrade { FLOE.to_owned() } else { older_floe() };
             }
         }
     });
 }
 
-/// Plays the scripts whose first line names `release`, side by side.
-fn play_all(release: &str, older: Older) {
-    let mut played = 0;
+/// Plays all scripts, side by side.
+fn play_all(older: Older) {
+    let mut paths: Vec<_> = fs::read_dir(DIRECTORY).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
+    assert!(!paths.is_empty());
     thread::scope(|scope| {
-        for path in fs::read_dir(DIRECTORY).unwrap().map(|entry| entry.unwrap().path()) {
-            let script = fs::read_to_string(&path).unwrap();
-            if script.lines().next().and_then(|line| line.strip_prefix("# true of:")).is_some_and(|names| names.contains(release)) {
-                played += 1;
-                scope.spawn(move || play(path.file_name().unwrap().to_str().unwrap(), &script, older));
-            }
+        for path in &paths {
+            scope.spawn(move || play(path.file_name().unwrap().to_str().unwrap(), &fs::read_to_string(path).unwrap(), older));
         }
     });
-    assert_ne!(played, 0, "{release} has no script");
 }
 
 #[test]
 fn scripts_keep_their_results() {
-    let Ok(release) = env::var("FLOE_OLDER_RELEASE") else { return play_all("new-cluster", Older::Nothing) };
-    for older in [Older::Everything, Older::UntilUpgrade, Older::Cli] {
-        play_all(&release, older);
+    match env::var_os("FLOE_OLDER_BUILD") {
+        None => play_all(Older::Nothing),
+        Some(_) => [Older::UntilUpgrade, Older::Cli, Older::AfterRollback].into_iter().for_each(play_all),
     }
 }

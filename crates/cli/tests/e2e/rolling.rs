@@ -4,6 +4,7 @@
 //! build with `./dev upgrade COMMIT`.
 
 mod data;
+mod stopped;
 
 use crate::{
     agent::Agent,
@@ -44,7 +45,7 @@ fn use_older_cli(world: &World, server: &Agent, name: &str) {
     server.api().wait_status(&alloc, "complete");
 }
 
-/// Saves and restores the state with the older CLI. A server of that build must not restore the snapshot's envelope in place of its content.
+/// Saves and restores the state with the older CLI. A server of that build must restore all of the snapshot, or nothing.
 fn use_older_cli_for_snapshots(world: &World, server: &Agent) {
     let file = world.dir().join("older.snap").display().to_string();
     let snapshot = |arguments: &[&str]| run(world.program(&older_floe(), &[&["operator", "snapshot"], arguments, &[&file]].concat()));
@@ -89,20 +90,14 @@ mod slow {
         world(|world| {
             // Lengthen the election timeout, so that even on a busy machine elections happen only when a server is down.
             let key = kek(world, "a.kek");
-            // Regions, uploads, backups and contexts came with the same release.
-            let has_files = run(world.program(&older_floe(), &["region", "list", "-help"])).code == Some(0);
-            let files = has_files.then(|| Files::new(world));
-            let configure = |builder| match &files {
-                Some(files) => files.configure(builder),
-                None => builder,
-            };
+            let files = Files::new(world);
             let servers = three_servers_from(world, |builder| {
-                configure(builder).older_build().set(|c| {
+                files.configure(builder).older_build().set(|c| {
                     c["server"]["raft_multiplier"] = json!(3);
                     c["keyring"] = json!({ "file": { "path": key } });
                 })
             });
-            let client = configure(world.agent("c")).client_of(&servers[0]).older_build().build();
+            let client = files.configure(world.agent("c")).client_of(&servers[0]).older_build().build();
             client.crash_at(Some("restore: filling"));
             client.start();
             let alloc = servers[0].api().run_one(&web("web"));
@@ -111,17 +106,15 @@ mod slow {
             let early = world.agent("early").client_of(&servers[0]).start();
             let early_alloc = servers[0].api().run_one(&on_node(web("early"), "early"));
             let early_pid = early.task_pid(&early_alloc, "t");
-            let files = files.as_ref().map(|files| (files, files.other_region()));
-            if let Some((files, far)) = &files {
-                files.create(&servers[0], far);
-            }
+            let far = &files.other_region();
+            files.create(&servers[0], far);
             let load = WriteLoad::default();
             servers.iter().for_each(|server| load.add(server));
             load.during(|| {
                 load.wait_acked_by_all("before");
-                // Forward, back and forward again. Releases before d2415432 cannot be returned to.
-                for (is_graceful, is_rollback) in [(true, false), (true, has_files), (false, false)] {
-                    if let Some((files, far)) = files.as_ref().filter(|_| is_rollback) {
+                // Forward, back and forward again.
+                for (is_graceful, is_rollback) in [(true, false), (true, true), (false, false)] {
+                    if is_rollback {
                         upgrade_and_roll_back(&client, || {
                             files.check(&servers[0], far, "before-rollback");
                             use_older_cli(world, &servers[0], "upgraded");
@@ -150,7 +143,7 @@ mod slow {
                         load.check_so_far(&server);
                         wait_until_healthy(&server);
                     }
-                    if let Some((files, far)) = files.as_ref().filter(|_| is_rollback) {
+                    if is_rollback {
                         files.check(&servers[0], far, "after-rollback");
                     }
                 }
@@ -166,19 +159,14 @@ mod slow {
             use_older_cli(world, &servers[0], "old-client");
             client.upgrade();
             client.crash_at(None);
-            if let Some((files, far)) = &files {
-                files.check(&servers[0], far, "old-client-upload");
-                // The older client crashes in the middle of a restore, and the upgraded one continues from its journal.
-                let restore = Running::start(world.program(&older_floe(), &["volume", "restore", "-yes", "data"]));
-                assert_eq!(client.wait().code(), None);
-                client.start();
-                assert!(restore.wait().success(), "{}", restore.stdout());
-                assert_eq!(std::fs::read_to_string(files.table()).unwrap(), "backed up");
-                files.check(&servers[0], far, "new-client-upload");
-            } else {
-                client.kill();
-                client.start();
-            }
+            files.check(&servers[0], far, "old-client-upload");
+            // The older client crashes in the middle of a restore, and the upgraded one continues from its journal.
+            let restore = Running::start(world.program(&older_floe(), &["volume", "restore", "-yes", "data"]));
+            assert_eq!(client.wait().code(), None);
+            client.start();
+            assert!(restore.wait().success(), "{}", restore.stdout());
+            assert_eq!(std::fs::read_to_string(files.table()).unwrap(), "backed up");
+            files.check(&servers[0], far, "new-client-upload");
             use_older_cli(world, &servers[0], "new-client");
             assert_eq!(client.task_pid(&alloc, "t"), pid);
             // Once all servers are upgraded, use a feature that only the current build supports.

@@ -161,7 +161,7 @@ impl Runner {
                 routing_lag = ROUTING_LAG;
             }
         }
-        // Skip the drain with older servers, which do not stream the service catalog.
+        // Without a catalog, no server has been reached that could confirm the withdrawal.
         if owners.is_empty() || self.components.services.catalog.borrow().version().is_none() {
             return None;
         }

@@ -21,7 +21,7 @@ use crate::{
     raft_call,
     raft_types::{ClientWriteError, Metrics, RaftError, WatchReceiver},
 };
-use floe_state::{Command, Outcome};
+use floe_state::{Command, Outcome, command::PREVIOUS_VERSION};
 use floe_store::fault_injection::{self, Bug};
 use futures::future::BoxFuture;
 use std::{
@@ -113,9 +113,9 @@ impl Consensus {
     pub fn propose_within(&self, command: Command, deadline: Duration) -> BoxFuture<'_, Result<Proposed, ProposeError>> {
         Box::pin(async move {
             let name = command.name();
-            self.check_version(&command)?;
+            self.await_version(&command, deadline).await?;
             let mut search = self.leader_search(deadline);
-            let command = prepared(command, self.view().cluster_version())?;
+            let command = prepared(command)?;
             let _permit = self.permit(name, deadline).await?;
             loop {
                 if let Some(reason) = self.stop().get() {
@@ -148,9 +148,9 @@ impl Consensus {
             if fault_injection::is_on(Bug::LeaderDecisionForwarded) {
                 return self.propose_within(command, deadline).await;
             }
-            self.check_version(&command)?;
+            self.await_version(&command, deadline).await?;
             let end = Instant::now() + deadline;
-            let command = prepared(command, self.view().cluster_version())?;
+            let command = prepared(command)?;
             let _permit = self.permit(name, deadline).await?;
             let attempt = match self.leader() {
                 leader if !self.may_write_to(&leader) => Attempt::NotAppended,
@@ -170,6 +170,18 @@ impl Consensus {
         let permit = timeout(deadline, self.inner.in_flight.acquire()).await;
         let overloaded = |_| ProposeError::Overloaded { command: name, limit: PROPOSALS_IN_FLIGHT, after: deadline };
         permit.map_err(overloaded)?.map_err(|_| ProposeError::Stopped { command: name, reason: StopReason::Closed })
+    }
+
+    /// Like [`Consensus::check_version`], but first waits for a raise that needs no operator: that of an old cluster whose
+    /// servers have just been upgraded.
+    async fn await_version(&self, command: &Command, deadline: Duration) -> Result<(), ProposeError> {
+        if (1..command.since().min(PREVIOUS_VERSION)).contains(&self.view().cluster_version()) {
+            let mut states = self.watch();
+            let raised = states.wait_for(|state| state.cluster_version() >= command.since().min(PREVIOUS_VERSION));
+            // The check below reports a raise that has not come.
+            drop(timeout(deadline, raised).await);
+        }
+        self.check_version(command)
     }
 
     /// Rejects a command that the cluster version does not support yet. Accepts every command while the version is unset, because the
@@ -316,9 +328,9 @@ impl Consensus {
 }
 
 /// Encodes the command and checks that its entry stays within the size limit, whatever timestamp and seed the leader adds.
-fn prepared(command: Command, cluster_version: u32) -> Result<PreparedCommand, ProposeError> {
+fn prepared(command: Command) -> Result<PreparedCommand, ProposeError> {
     let name = command.name();
-    let prepared = PreparedCommand::new(command, cluster_version).map_err(|e| ProposeError::encode(name, e))?;
+    let prepared = PreparedCommand::new(command).map_err(|e| ProposeError::encode(name, e))?;
     let bytes = prepared.bytes.len() + RECORD_OVERHEAD;
     if bytes > MAX_ENTRY_BYTES { Err(ProposeError::TooLarge { command: name, bytes, limit: MAX_ENTRY_BYTES }) } else { Ok(prepared) }
 }

@@ -43,12 +43,8 @@ impl Consensus {
     /// Writes the initial membership entry of a new cluster.
     async fn bootstrap(&self, voters: &BTreeMap<ServerId, ServerAddress>, max_wait: Duration) -> Result<(), OpenError> {
         self.save_cluster_id(ClusterId::from_servers(voters.keys())).await.map_err(OpenError::Stopped)?;
-        // Record version 0 (not reported) if there are several voters. All initial servers must write an identical entry, and none knows
-        // the others' versions.
-        let is_sole_voter = voters.len() == 1;
         let with_version = |(id, address): (&ServerId, &ServerAddress)| {
-            let version = if is_sole_voter { self.inner.address.version } else { 0 };
-            (id.clone(), ServerAddress { version, ..address.clone() })
+            (id.clone(), ServerAddress { version: self.inner.address.version, ..address.clone() })
         };
         self.raft()
             .initialize(voters.iter().map(with_version).collect::<BTreeMap<_, _>>())

@@ -4,27 +4,15 @@ use super::Consensus;
 use crate::{
     ChangeError, ProposeError,
     network::wire::{Change, ChangeResponse},
-    server_id::DEFAULT_VERSION,
 };
-use floe_state::Command;
+use floe_state::{Command, command::PREVIOUS_VERSION};
 use tokio::time::Instant;
-
-/// A cluster below this version is not held there, because its release cannot read what a current agent writes.
-const OLDEST_HELD_VERSION: u32 = 14;
-/// The features up to this version were released without a step that finalizes, so their first use finalizes that far.
-const ON_DEMAND_VERSION: u32 = 15;
 
 impl Consensus {
     /// The highest cluster version that all servers support.
     pub fn common_version(&self) -> u32 {
         let others = self.members().into_iter().filter(|member| member.id != *self.id());
         others.map(|member| member.address.supported_version()).fold(self.inner.address.supported_version(), u32::min)
-    }
-
-    /// The version that the cluster lacks, but gets as soon as a request needs it.
-    pub fn on_demand_version(&self) -> Option<u32> {
-        let is_held = (OLDEST_HELD_VERSION..ON_DEMAND_VERSION).contains(&self.view().cluster_version());
-        (is_held && self.common_version() >= ON_DEMAND_VERSION).then_some(ON_DEMAND_VERSION)
     }
 
     /// Raises the cluster version to at least `version`, and waits until this server has applied that. It cannot be undone.
@@ -50,16 +38,15 @@ impl Consensus {
         previous.or_else(|| Some(Instant::now() + self.inner.finalize_delay))
     }
 
-    /// As leader, sets the version of a new cluster, and finalizes an upgrade whose time has come.
+    /// As leader, sets the version of a new cluster, raises that of an old one so that it can serve, and finalizes an upgrade whose time has come.
     pub(super) async fn raise_version(&self, finalization_time: Option<Instant>) -> Result<(), ProposeError> {
         // Hold the membership lock, so that no older server can be added while the version is raised.
         let _guard = self.membership_lock().lock().await;
         let current = self.view().cluster_version();
-        // A cluster that starts with several voters has the default version until all have reported theirs.
-        let version = if current <= DEFAULT_VERSION || finalization_time.is_some_and(|time| time <= Instant::now()) {
+        let version = if current == 0 || finalization_time.is_some_and(|time| time <= Instant::now()) {
             self.common_version()
-        } else if current < OLDEST_HELD_VERSION {
-            self.common_version().min(ON_DEMAND_VERSION)
+        } else if current < PREVIOUS_VERSION && self.common_version() >= PREVIOUS_VERSION {
+            PREVIOUS_VERSION
         } else {
             current
         };

@@ -2,7 +2,7 @@
 
 use super::{
     HandleError, Rpc,
-    released::{AppendResponse, VoteCall},
+    raft_messages::{AppendResponse, VoteCall},
     wire::{Candidacy, ChangeRequest, Chunk, IncomingCall, Proposal, ProposeResponse, RemovalNotice, Response},
 };
 use crate::{

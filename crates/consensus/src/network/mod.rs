@@ -16,7 +16,7 @@ mod catch_up;
 pub(crate) mod handler;
 pub(crate) mod peer_client;
 pub(crate) mod peers;
-mod released;
+mod raft_messages;
 pub(crate) mod snapshot_receiver;
 mod snapshot_sender;
 pub(crate) mod wire;

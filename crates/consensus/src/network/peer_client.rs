@@ -3,7 +3,7 @@
 use super::{
     Rpc,
     peers::{CallError, Peers},
-    released::{AppendResponse, VoteCall},
+    raft_messages::{AppendResponse, VoteCall},
     snapshot_sender,
 };
 use crate::{

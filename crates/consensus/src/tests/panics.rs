@@ -19,7 +19,7 @@ use futures::stream;
 use std::sync::Arc;
 
 fn entry(index: u64, id: &str) -> Entry {
-    let command = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(register_node(id), 0).unwrap()).unwrap();
+    let command = EncodedCommand::new(Stamp::default(), &PreparedCommand::new(register_node(id)).unwrap()).unwrap();
     Entry { log_id: log_id(Position { term: 1, index }), payload: Payload::Normal(command) }
 }
 

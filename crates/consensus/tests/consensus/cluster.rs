@@ -48,9 +48,7 @@ async fn first_command_sets_the_version_on_any_leader() {
         let commands: Vec<Command> = read_log(dir.path()).iter().filter_map(command_of).map(|e| e.command).collect();
         let (versions, others): (Vec<_>, Vec<_>) = commands.iter().partition(|c| matches!(c, Command::SetClusterVersion { .. }));
         assert_eq!(others.len(), 3);
-        // Expect one or two version commands. The version is raised once all servers have reported theirs, which may happen before the
-        // first command.
-        assert!(matches!(commands[0], Command::SetClusterVersion { .. }) && versions.len() <= 2, "{commands:?}");
+        assert!(matches!(commands[0], Command::SetClusterVersion { .. }), "{commands:?}");
         assert_eq!(versions.last(), Some(&&Command::SetClusterVersion { version: CLUSTER_VERSION }));
     }
 }

@@ -5,59 +5,33 @@ use crate::support::{
     *,
 };
 use floe_consensus::{Consensus, OpenError, ProposeError, Start, StopReason};
-use floe_state::{Command, State, command::CLUSTER_VERSION, keyring::KeyringChange};
+use floe_state::{
+    State,
+    command::{CLUSTER_VERSION, PREVIOUS_VERSION},
+};
 use std::{collections::BTreeMap, time::Duration};
 
 const THREE: [&str; 3] = ["a", "b", "c"];
-
-/// The newest version that introduces a command.
-const NEWEST: u32 = 3;
-
-/// A command that only the newest version supports.
-fn newest_command() -> Command {
-    let command = Command::Keyring(Box::new(KeyringChange::Publish { id: "nobody".into() }));
-    assert_eq!(command.since(), NEWEST);
-    command
-}
-
-/// Three servers on the previous version.
-async fn old_cluster() -> Cluster {
-    let mut cluster = Cluster { timings: stable_timings(), ..Cluster::empty() };
-    let voters: BTreeMap<_, _> = THREE.iter().map(|n| (id(n), address(n))).collect();
-    for name in THREE {
-        let start = Start::Bootstrap { voters: voters.clone() };
-        cluster.add_with(name, start, |config| config.supported_version = NEWEST - 1).await;
-    }
-    cluster
-}
 
 async fn version(server: &Consensus, version: u32) {
     wait_for("the version", || (server.view().cluster_version() == version).then_some(())).await;
 }
 
-async fn upgrade(cluster: &mut Cluster, name: &str) {
-    cluster.stop(name).await;
-    cluster.hosts.get_mut(name).unwrap().config.supported_version = NEWEST;
-    cluster.start(name).await;
-    cluster.leader().await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_raises_the_version_after_the_last_server() {
-    let mut cluster = old_cluster().await;
-    cluster.leader().await;
+async fn an_old_cluster_takes_no_write_until_all_its_servers_are_upgraded() {
+    let mut cluster = cluster_at(&THREE, PREVIOUS_VERSION - 1).await;
     for name in THREE {
-        let server = cluster.get(name);
-        version(&server, NEWEST - 1).await;
-        let refused = server.propose(newest_command()).await.unwrap_err();
-        assert!(matches!(refused, ProposeError::NotYetSupported { needed: NEWEST, .. }), "{refused}");
-        assert!(refused.to_string().contains("until all of its servers are upgraded"), "{refused}");
-        server.propose(register_node(name)).await.unwrap();
-        upgrade(&mut cluster, name).await;
+        let refused = cluster.get(name).propose_within(register_node(name), Duration::from_millis(200)).await.unwrap_err();
+        assert!(matches!(refused, ProposeError::NotYetSupported { needed: PREVIOUS_VERSION, .. }), "{refused}");
+        assert!(refused.to_string().contains("stop floe on all servers"), "{refused}");
+        cluster.stop(name).await;
+        cluster.hosts.get_mut(name).unwrap().config.supported_version = CLUSTER_VERSION;
+        cluster.start(name).await;
+        cluster.leader().await;
     }
     for name in THREE {
-        version(&cluster.get(name), NEWEST).await;
-        cluster.get(name).propose(newest_command()).await.unwrap();
+        version(&cluster.get(name), PREVIOUS_VERSION).await;
+        cluster.get(name).propose(register_node(name)).await.unwrap();
     }
     cluster.close().await;
 }
@@ -103,14 +77,14 @@ async fn restart_at(cluster: &mut Cluster, names: &[&str], supported: u32) {
     }
 }
 
-async fn cluster_of_the_previous_version(names: &[&str]) -> Cluster {
+async fn cluster_at(names: &[&str], supported: u32) -> Cluster {
     let mut cluster = Cluster { timings: stable_timings(), ..Cluster::empty() };
     let voters: BTreeMap<_, _> = names.iter().map(|name| (id(name), address(name))).collect();
     for name in names {
-        cluster.add_with(name, Start::Bootstrap { voters: voters.clone() }, |config| config.supported_version = CLUSTER_VERSION - 1).await;
+        cluster.add_with(name, Start::Bootstrap { voters: voters.clone() }, |config| config.supported_version = supported).await;
     }
     for name in names {
-        version(&cluster.get(name), CLUSTER_VERSION - 1).await;
+        version(&cluster.get(name), supported).await;
     }
     cluster
 }
@@ -118,7 +92,7 @@ async fn cluster_of_the_previous_version(names: &[&str]) -> Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgrade_can_be_rolled_back_until_it_is_finalized() {
     for names in [&THREE[..1], &THREE] {
-        let mut cluster = cluster_of_the_previous_version(names).await;
+        let mut cluster = cluster_at(names, PREVIOUS_VERSION).await;
         restart_at(&mut cluster, names, CLUSTER_VERSION).await;
         restart_at(&mut cluster, &["a"], CLUSTER_VERSION - 1).await;
         let refused = cluster.get(&cluster.leader().await).finalize_upgrade(CLUSTER_VERSION).await.unwrap_err();
@@ -139,7 +113,7 @@ async fn upgrade_can_be_rolled_back_until_it_is_finalized() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgrade_becomes_final_after_the_delay() {
     let delay = Duration::from_secs(2);
-    let mut cluster = cluster_of_the_previous_version(&["a"]).await;
+    let mut cluster = cluster_at(&["a"], PREVIOUS_VERSION).await;
     cluster.hosts.get_mut("a").unwrap().config.finalize_delay = delay;
     let started = std::time::Instant::now();
     restart_at(&mut cluster, &["a"], CLUSTER_VERSION).await;

@@ -3,7 +3,6 @@
 use super::{
     Gravity, Intent, Objection, Permit,
     failed_use::{Departure, is_undoing_failure},
-    is_strict,
 };
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobId, JobKey, Namespace,
@@ -62,7 +61,6 @@ enum Fate<'a> {
 
 struct Comparison<'a> {
     intent: &'a Intent<'a>,
-    is_strict: bool,
     /// The mounts of the jobs that run.
     live: Vec<Mount>,
     /// Those, and the earlier ones that the app has not left.
@@ -134,7 +132,7 @@ impl Comparison<'_> {
 
     /// The path and the service have changed too. The app then leaves one volume and gains another in one release.
     fn unlike_successor(&self, old: &Mount) -> Option<&Mount> {
-        let is_abandoned = self.is_strict && self.ends_now(old) && !self.stays_mounted(old);
+        let is_abandoned = self.ends_now(old) && !self.stays_mounted(old);
         self.gained().find(|new| is_abandoned && !new.has_files)
     }
 
@@ -154,11 +152,6 @@ impl Comparison<'_> {
     }
 }
 
-/// Another job with another volume takes over while the old job ends, so nothing shows that the data is gone.
-fn is_replaced_unnoticed(old: &Mount, fate: &Fate<'_>, intent: &Intent<'_>) -> bool {
-    matches!(fate, Fate::Replaced(new) if new.job != old.job) && !intent.dropped.contains(&old.job)
-}
-
 impl<'a> Comparison<'a> {
     /// Compares the mounts that `of` finds in jobs. `before` are those that the app has not left.
     fn new(state: &State, app: &App, intent: &'a Intent<'a>, of: fn(&Job) -> Vec<Mount>, before: Vec<Mount>) -> Self {
@@ -167,7 +160,7 @@ impl<'a> Comparison<'a> {
             |id: &JobId| !intent.stopped.contains(id) && !intent.dropped.contains(id) && intent.jobs.iter().all(|job| job.id != *id);
         let untouched = live.iter().filter(|mount| is_untouched(&mount.job)).cloned();
         let after = untouched.chain(intent.jobs.iter().flat_map(|job| of(job))).collect();
-        Self { intent, is_strict: is_strict(state, app), live, before, after }
+        Self { intent, live, before, after }
     }
 
     /// What the release loses with `old`, if `written` has its volume. `can_upgrade` says whether `-upgrade` could take the data along.
@@ -188,7 +181,7 @@ impl<'a> Comparison<'a> {
         let objection = Objection {
             text: format!("volume {:?} has the data of job {:?}, but {change}", old.volume, old.job),
             permit: Permit::Leave(old.volume.clone()),
-            gravity: Gravity::known(is_replaced_unnoticed(old, fate, self.intent)),
+            gravity: Gravity::Fact,
         };
         let departure = match fate {
             Fate::Moved(_) => Departure::Moved,
@@ -222,9 +215,7 @@ fn csi_left_behind(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Loss> {
     members.retain(|job| !job.stop || intent.jobs.iter().any(|new| new.id == job.id));
     let written: Vec<_> = members.iter().flat_map(|job| written_csi_mounts(state, job)).collect();
     let comparison = Comparison::new(state, app, intent, csi_mounts, members.into_iter().flat_map(csi_mounts).collect());
-    let losses = comparison.before.iter().filter_map(|old| comparison.loss(old, &comparison.fate(old), &written, false));
-    // No earlier version of floe has warned of these.
-    losses.map(|loss| Loss { objection: Objection { gravity: Gravity::Fault, ..loss.objection }, ..loss }).collect()
+    comparison.before.iter().filter_map(|old| comparison.loss(old, &comparison.fate(old), &written, false)).collect()
 }
 
 /// The mounts of existing CSI volumes on which a version of the job has worked, newest first. A version that never came up leaves its

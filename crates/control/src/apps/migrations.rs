@@ -3,7 +3,6 @@
 use floe_model::{
     Job, JobId, JobKey, JobType, Namespace, Timestamp,
     app::{Mount, is_pin, mounts, pinned_node},
-    behaviour::Behaviour,
     change::clear_server_fields,
     release::{Release, ReleaseJob, StepStatus},
     volume_operation::{DataOperation, VolumeKey, VolumeRef},
@@ -87,8 +86,7 @@ pub(crate) fn has_new_volume(state: &State, app: &str, migration: &Job, jobs: &[
         (has_more(&old, &new) && has_more(&new, &old)) || (has_claims && kept.any(|mount| is_deleted_since(state, mount, release)))
     };
     let mut needed = jobs.iter().filter(|job| migration.job_dependencies().any(|dependency| dependency.job == job.id.as_str()));
-    let is_named = state.app_or_new(&migration.namespace, app).is_named;
-    (is_named || !state.keeps_old(Behaviour::MigrationOnNewVolume)) && needed.any(has_exchanged)
+    needed.any(has_exchanged)
 }
 
 /// Deleting a named volume removes its claims. A restore gives it one without a job.

@@ -21,7 +21,6 @@ use floe_model::{
         LEAVE_KEY, TAKE_OVER_KEY,
         membership::{self, Evidence, Known},
     },
-    behaviour::Behaviour,
     declared::owner_of,
     release::{Release, ReleaseAction, ReleaseStatus},
     service::ingress::claimed_hostnames,
@@ -101,29 +100,13 @@ struct Objection {
     gravity: Gravity,
 }
 
-/// Which apps an objection refuses. The others get it as a warning.
-#[derive(Clone, Copy)]
+/// How sure an objection is.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Gravity {
-    /// None: it is inferred from names or likeness, which intended uses have too.
+    /// It is inferred from names or likeness, which intended uses have too, so it is only a warning.
     Guess,
-    /// Named apps, and all in a cluster without the old [`Behaviour::AppGuards`].
+    /// It refuses the release.
     Fact,
-    /// All: earlier releases of floe lost or mixed data this way without a warning.
-    Fault,
-}
-
-impl Gravity {
-    fn known(is_fault: bool) -> Self {
-        if is_fault { Self::Fault } else { Self::Fact }
-    }
-
-    fn refuses(self, state: &State, app: &App) -> bool {
-        match self {
-            Self::Guess => false,
-            Self::Fact => is_strict(state, app),
-            Self::Fault => true,
-        }
-    }
 }
 
 /// The app that the jobs of one namespace belong to, unless `name` says so.
@@ -160,10 +143,6 @@ pub fn current(state: &State, app: &App) -> App {
         }
     }
     row
-}
-
-fn is_strict(state: &State, app: &App) -> bool {
-    app.is_named || !state.keeps_old(Behaviour::AppGuards)
 }
 
 /// Whether a release of the app, other than a removal, has succeeded.
@@ -211,7 +190,7 @@ pub fn review(state: &State, app: &App, intent: &Intent<'_>, consent: &Consent) 
         if given.contains(name) || stated.any(|word| word == name) {
             continue;
         }
-        if given.iter().any(|word| word == "*") || !gravity.refuses(state, &app) {
+        if given.iter().any(|word| word == "*") || gravity == Gravity::Guess {
             warnings.insert(text);
             continue;
         }

@@ -156,14 +156,14 @@ pub(super) fn conflicts(state: &State, app: &App, intent: &Intent<'_>) -> Vec<Ob
         let is_removed = latest.is_some_and(|release| release.is_removal());
         jobs.retain(|job| is_listed(job) || (is_removed && job.is_migration()));
         for (job, resource) in &wanted {
-            let mut gravity = Gravity::known(other.is_named);
+            let mut gravity = Gravity::Fact;
             let taken = match resource {
                 Resource::Service(name) => {
                     let stays = |own: &Job| !own.stop && (!has_same_author || intent.kept.contains(&own.id));
                     let providers: Vec<_> =
                         jobs.iter().filter(|own| stays(own) && services(own).any(|service| service.name == *name)).collect();
                     let is_fault = other.is_named || providers.iter().any(|own| splits_data(own, job, name));
-                    gravity = if is_fault { Gravity::Fault } else { Gravity::Guess };
+                    gravity = if is_fault { Gravity::Fact } else { Gravity::Guess };
                     (is_neighbour && !providers.is_empty()).then(|| format!("service {name:?}"))
                 }
                 _ if has_same_author => None,

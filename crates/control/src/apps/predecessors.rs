@@ -99,8 +99,7 @@ impl Search<'_> {
         let app = current(self.state, other);
         let kept = app.data.iter().filter(|used| !used.is_left).map(|used| used.mount.clone());
         let written: Vec<_> = kept.filter(|old| is_written(self.state, &app.namespace, old)).collect();
-        let gravity =
-            if !has_its_url && self.keeps_running(other) { Gravity::Guess } else { Gravity::known(has_its_url || other.is_named) };
+        let gravity = if !has_its_url && self.keeps_running(other) { Gravity::Guess } else { Gravity::Fact };
         (!written.is_empty()).then_some(Candidate { app, index: last.create_index, written, gravity })
     }
 
@@ -251,7 +250,7 @@ impl Search<'_> {
                 old.id
             ),
             permit: Permit::Leave(mount.volume.clone()),
-            gravity: if is_guess { Gravity::Guess } else { Gravity::Fault },
+            gravity: if is_guess { Gravity::Guess } else { Gravity::Fact },
         })
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn change(state: &State, app: &mut App, new: &AppSource, intent: &Int
         }
         Gravity::Guess
     } else {
-        Gravity::known(old.inventory.is_empty() && is_project && is_unrelated(&old, new))
+        Gravity::Fact
     };
     Some(Objection { text, permit: Permit::TakeOver(app.name.clone()), gravity })
 }
@@ -107,10 +107,4 @@ fn is_shallow_copy(state: &State, app: &App, (old, new): (&AppSource, &AppSource
 /// A commit without the suffix that marks uncommitted changes.
 fn hash(commit: &str) -> &str {
     commit.split_once('-').map_or(commit, |(hash, _)| hash)
-}
-
-/// Two repositories whose Compose projects only happen to have one name, such as that of a directory `deploy`. A fork has the original's
-/// first commit, and usually its name.
-fn is_unrelated(a: &AppSource, b: &AppSource) -> bool {
-    !has_same_root(a, b).unwrap_or_else(|| a.repository.rsplit('/').next() == b.repository.rsplit('/').next())
 }

@@ -1,10 +1,5 @@
 //! Rewrites the cron syntax that Nomad and croner read differently into a form that they read alike.
 
-use floe_model::behaviour::Behaviour;
-
-/// The first cluster version whose servers read [aliases](expand_aliases).
-pub const ALIASES_SINCE: u32 = Behaviour::CronDialect.since();
-
 const WEEKDAYS: [&str; 7] = ["SUNDAY", "MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY"];
 const MONTHS: [&str; 12] =
     ["JANUARY", "FEBRUARY", "MARCH", "APRIL", "MAY", "JUNE", "JULY", "AUGUST", "SEPTEMBER", "OCTOBER", "NOVEMBER", "DECEMBER"];

@@ -2,7 +2,6 @@
 
 use floe_model::{
     AllocClientStatus, Allocation, Job, JobId,
-    behaviour::Behaviour,
     data_step::DataAction,
     release::{Release, ReleaseAction, ReleaseJob, StepStatus},
     service::ingress::claimed_hostnames,
@@ -127,7 +126,7 @@ impl Order<'_> {
     /// A first release may have a migration that waits for its database without `depends_on`. Once the app has worked, the database runs,
     /// and a new service would see the old schema.
     fn starts_new_services_early(&self) -> bool {
-        self.state.keeps_old(Behaviour::NewServiceOrder) || !crate::apps::has_worked(self.state, &self.release.namespace, &self.release.app)
+        !crate::apps::has_worked(self.state, &self.release.namespace, &self.release.app)
     }
 
     /// Whether the job is a service that can start without changing anything that works. A migration may be waiting for it in a loop of

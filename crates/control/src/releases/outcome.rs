@@ -2,14 +2,12 @@
 
 use super::order::needs;
 use floe_model::{
-    AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, Task, TaskGroup, TaskState, Timestamp,
+    AllocClientStatus, Allocation, Deployment, EvalStatus, Job, JobStatus, Nanos, TaskGroup, TaskState, Timestamp,
     alloc::{BatchOutcome, TaskPhase, event},
-    behaviour::Behaviour,
     container::compose::is_compose,
     crash_loop::{Observer, crashes, is_crash_loop},
     declared::owner_of,
     deployment::DeploymentStatus,
-    group::RestartMode,
     phrase::Phrase,
     release::{
         Release, ReleaseJob, ReleaseStatus,
@@ -215,12 +213,6 @@ impl Submitted<'_> {
         reason.or_else(|| blocked.map(|_| String::new())).map(|reason| (Running, reason))
     }
 
-    /// Whether only the deployment's deadlines end the task's restarts.
-    fn waits_for_deadline(&self, group: &TaskGroup, task: &Task) -> bool {
-        let is_delayed = task.restart_policy.as_ref().is_some_and(|restart| restart.mode == Some(RestartMode::Delay));
-        is_delayed && !is_compose(group) && self.state.keeps_old(Behaviour::DelayedRestarts)
-    }
-
     /// Describes a new instance that keeps crashing.
     fn crash_loop(&self) -> Option<String> {
         let new = || self.allocs().filter(|alloc| alloc.create_index > self.own.submit_index);
@@ -245,7 +237,7 @@ impl Submitted<'_> {
                     |run: &&Allocation| run.name == alloc.name && (!self.job.job_type.is_system() || run.node_id == alloc.node_id);
                 let crashes: u64 = new().filter(is_same).map(count).sum();
                 let group = self.job.group(&alloc.task_group)?;
-                (is_crash_loop(Observer::Release(self.job, group, task), crashes) && !self.waits_for_deadline(group, task))
+                is_crash_loop(Observer::Release(self.job, group, task), crashes)
                     .then(|| format!("task {:?} failed {crashes} times: {}", task.name, cause(own)))
             })
         })

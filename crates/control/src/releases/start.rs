@@ -4,7 +4,6 @@ use super::{change, data, end, end_jobs, history, order, outcome, running_migrat
 use crate::apps::{self, migrations::is_due_again};
 use floe_model::{
     Job, JobId, JobStatus, Namespace,
-    app::APPS_SINCE,
     change::{clear_server_fields, spec_changed},
     data_step::DataStep,
     declared::owner_of,
@@ -270,9 +269,7 @@ pub(super) fn create(state: &State, new: Release, app: App) -> Vec<ReleaseStep> 
     let unchanged = new.jobs.iter().filter(|job| job.is_migration() && job.status.is_done() && new.restores == 0);
     let adoptions = unchanged.map(|job| ReleaseStep::Adopt(job.id.clone()));
     let mut steps: Vec<_> = adoptions.chain(history::trim(state, &new)).chain(order::due_steps(state, &new)).collect();
-    if state.cluster_version() >= APPS_SINCE {
-        steps.insert(0, ReleaseStep::Describe(Box::new(app)));
-    }
+    steps.insert(0, ReleaseStep::Describe(Box::new(app)));
     steps.insert(0, ReleaseStep::Create(Box::new(new)));
     steps
 }

@@ -10,7 +10,7 @@ use floe_model::{
     alloc::TaskPhase,
     backup_policy::Consistency,
     ids::alloc_index,
-    volume_operation::{DataOperation, OperationKind, OperationPhase, VOLUME_SETS_SINCE, VolumeKey, VolumeRef},
+    volume_operation::{DataOperation, OperationKind, OperationPhase, VolumeKey, VolumeRef},
 };
 use floe_state::{State, host_volumes::PendingAlloc, known_volumes::VolumeUser, volume_holds::mounted_volumes};
 use std::{collections::BTreeMap, sync::Arc};
@@ -151,7 +151,7 @@ impl Facts {
         };
         let awaited = operation.stopped.iter().filter(|_| operation.phase == OperationPhase::Resume);
         let running = || state.running_data_operations();
-        let starts_users = operation.kind == OperationKind::Restore && state.cluster_version() >= VOLUME_SETS_SINCE;
+        let starts_users = operation.kind == OperationKind::Restore;
         let restored = (starts_users && operation.phase == OperationPhase::Resume).then(|| state.known_volume(&worked_on(operation).key()));
         let starts: Vec<_> =
             restored.iter().flatten().flat_map(|known| &known.users).filter_map(|u| start_of(state, operation, u)).collect();

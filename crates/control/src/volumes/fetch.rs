@@ -6,7 +6,7 @@ use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, Node, Task, TaskGroup,
     alloc::TaskPhase,
     console::{self, CONSOLE_ATTRIBUTE, CONSOLE_INFIX},
-    data_step::{DATA_STEPS_SINCE, DataAction},
+    data_step::DataAction,
     ids::short,
     network::NetworkResource,
     resources::Resources,
@@ -124,7 +124,7 @@ pub fn progress(state: &State, jobs: &[Job]) -> Fetch {
 /// The fetch of a move that has not stopped its tasks yet.
 pub(super) fn of_move(state: &State, operation: &DataOperation) -> Fetch {
     let is_early = matches!(operation.phase, OperationPhase::Copy | OperationPhase::Stop) && operation.hold_time.is_never();
-    let applies = operation.kind == OperationKind::Move && is_early && state.cluster_version() >= DATA_STEPS_SINCE;
+    let applies = operation.kind == OperationKind::Move && is_early;
     let Some(node) = state.node(&worked_on(operation).node_id).filter(|node| applies && node.is_schedulable()) else { return Fetch::Done };
     let mut users = BTreeMap::<_, BTreeSet<_>>::new();
     // The errors of another namespace's jobs are not the caller's to see.

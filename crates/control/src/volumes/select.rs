@@ -2,7 +2,7 @@
 
 use floe_model::{
     Namespace, Node, NodeId,
-    backup_policy::{CSI_BACKUPS_SINCE, PROBES_ATTRIBUTE},
+    backup_policy::PROBES_ATTRIBUTE,
     host_volume::HostVolumeState,
     volume_backup::{BACKUP_PROBLEM_ATTRIBUTE, RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE},
     volume_operation::{HoldReason, VolumeKey, VolumeKind, VolumeRef},
@@ -29,9 +29,6 @@ pub enum PlanError {
     /// The state would refuse it.
     #[error("{0}")]
     Refused(DataRefusal),
-    /// This feature needs a higher cluster version.
-    #[error("{0} needs a higher cluster version")]
-    NotFinal(&'static str),
 }
 
 impl PlanError {
@@ -138,9 +135,6 @@ pub fn csi_volume(state: &State, namespace: &Namespace, id: &str) -> Option<Know
 
 /// The volume that a selector of the kind `csi` means.
 fn selected_csi_volume(state: &State, namespace: &Namespace, selector: &Selector) -> Result<KnownVolume, PlanError> {
-    if state.cluster_version() < CSI_BACKUPS_SINCE {
-        return Err(PlanError::NotFinal("a backup of a CSI volume"));
-    }
     if !selector.node.is_empty() {
         return Err(PlanError::invalid("a CSI volume belongs to no node: leave the node out"));
     }

@@ -199,8 +199,7 @@ impl Table {
                 outcome.has_changed = true;
                 continue;
             }
-            let fallback = own_variable_paths(key).filter(|_| value.trouble.starts_with(floe_model::support::PREFIX));
-            if fallback.is_none() && !value.trouble.is_empty() {
+            if !value.trouble.is_empty() {
                 if entry.querier().is_some_and(|reader| reader.alloc != want.alloc) {
                     // The allocation that the query named may have ended while it waited. Ask again at once, for the present subscriber.
                     entry.version = 0;
@@ -219,7 +218,7 @@ impl Table {
             outcome.has_changed |= entry.is_awaited();
             entry.version = value.version;
             entry.read_at = Some(response.index);
-            let found = fallback.unwrap_or_else(|| decode_value(&key.1, value));
+            let found = decode_value(&key.1, value);
             if entry.found.as_ref() != Some(&found) || entry.error.is_some() {
                 outcome.has_changed = true;
                 entry.changes += 1;
@@ -314,12 +313,6 @@ impl Table {
     pub(super) fn server_outage(&self) -> Option<String> {
         self.last_failure.as_ref().filter(|(_, is_prolonged)| *is_prolonged).map(|(reason, _)| reason.clone())
     }
-}
-
-/// The fallback for a variable listing while the servers' version does not support it: the task's own variable paths.
-fn own_variable_paths(key: &Key) -> Option<Found> {
-    let (Scope::Workload(workload), Dependency::Variables(prefix)) = key else { return None };
-    Some(Found::VariablePaths(workload.own_variables().into_iter().filter(|path| path.starts_with(prefix)).collect()))
 }
 
 /// The store from which the node reads this key with the node's token, if any.
@@ -511,23 +504,6 @@ mod tests {
         table.subscribe(3, &allowed, &[Dependency::Vault(VaultRequest::read("db/creds/a").unwrap())].into()).unwrap();
         assert_eq!((table.vault_requests(&allowed).len(), table.vault_requests(&reader("b", 1)).len()), (1, 0));
         assert!(table.due_in_store(Store::Vault, Round::All).is_empty(), "the node's token is not used for it");
-    }
-
-    #[test]
-    fn with_older_servers_a_list_falls_back_to_the_tasks_own_paths() {
-        let (mut table, task, list) = (Table::default(), reader("a", 1), Dependency::Variables("nomad/jobs/j/".to_owned()));
-        let all = BTreeSet::from([list.clone()]);
-        table.subscribe(1, &task, &all).unwrap();
-        let error = "not supported yet: \"variables\" for templates; upgrade the servers".to_owned();
-        assert!(
-            !table
-                .apply_response(
-                    table.query().unwrap(),
-                    response(5, vec![rpc::Value { trouble: error, version: 2, ..rpc::Value::default() }])
-                )
-                .needs_retry
-        );
-        assert!(table.found(&task, &all)[&list] == Found::VariablePaths(vec!["nomad/jobs/j/g".to_owned(), "nomad/jobs/j/g/t".to_owned()]));
     }
 
     #[test]

@@ -10,7 +10,6 @@ mod permissions;
 mod rules;
 mod workload;
 
-pub use crate::deprecated::acl::*;
 pub use auth::{AclRole, AuthMethod, AuthMethodConfig, BindingRule, PolicyLink, REDACTED_SECRET, TextDuration};
 pub use permissions::{Area, Permissions};
 pub use rules::PoolCapability;

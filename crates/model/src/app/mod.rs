@@ -5,10 +5,8 @@ mod mounts;
 
 pub use mounts::{Mount, MountTarget, csi_mounts, mount_targets, mounts};
 
-use crate::{Job, behaviour::Behaviour, group::Constraint, ids::DEFAULT_NAMESPACE};
+use crate::{Job, group::Constraint, ids::DEFAULT_NAMESPACE};
 
-/// The cluster version that stores apps.
-pub const APPS_SINCE: u32 = Behaviour::Apps.since();
 /// Joins an app's name and a stage's. No app's name has it, so the pattern `APP--*` matches no other app.
 pub const STAGE_SEPARATOR: &str = "--";
 /// The job metadata key that stands for `-take-over`.

@@ -1,7 +1,7 @@
 //! What a Compose service needs beyond other containers: the `compose` block of its task, and its mounts of a part of a volume.
 
 use super::{blocks, requirements::is_volume};
-use crate::{Task, TaskGroup, TaskState, Value, alloc::TaskPhase, behaviour::Behaviour, validate::runs_images};
+use crate::{Task, TaskGroup, TaskState, Value, alloc::TaskPhase, validate::runs_images};
 use serde::Deserialize;
 
 /// The attribute of nodes that implement this module's settings, and the host network [`LOOPBACK_NETWORK`].
@@ -12,8 +12,6 @@ pub const MAX_KILL_TIMEOUT_ATTRIBUTE: &str = "floe.max_kill_timeout";
 pub const PEER_NAMES_ATTRIBUTE: &str = "floe.compose_peer_names";
 /// Starts the name of the catalog entry through which other nodes reach a service of a spread project.
 pub const PEER_SERVICE_PREFIX: &str = "compose-";
-/// The first cluster version that accepts these settings.
-pub const COMPOSE_SINCE: u32 = Behaviour::ComposeSettings.since();
 /// The host network of 127.0.0.1, unless the node defines one of this name.
 pub const LOOPBACK_NETWORK: &str = "loopback";
 /// The entry at the top of an image of files: the file or directory that is copied.

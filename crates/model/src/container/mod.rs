@@ -10,9 +10,6 @@ pub mod moved_ports;
 pub mod network_volume;
 pub mod requirements;
 
-pub use crate::deprecated::container::*;
-pub use crate::deprecated::container_modules::*;
-
 use crate::{Task, Value, validate::runs_images};
 
 /// The block of `config` that `floe deploy` replaces with an image.

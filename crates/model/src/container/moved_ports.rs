@@ -71,7 +71,7 @@ mod tests {
         let tasks = [task("c", &["c", "a"]), task("b", &["b", "b2", "own"]), task("a", &["a"])];
         let group = json!({"NomadDefaults": nomad_defaults, "Networks": [{"Mode": mode, "DynamicPorts": ports}], "Tasks": tasks});
         let mut job: Job = crate::wire::from_value(json!({"TaskGroups": [group]})).unwrap().value;
-        apply_default(&mut job, None);
+        apply_default(&mut job);
         canonicalize(&mut job);
         moved_ports(&job.task_groups[0]).iter().map(|port| (port.label.to_owned(), port.to)).collect()
     }

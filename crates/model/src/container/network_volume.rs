@@ -3,10 +3,8 @@
 //! A job chooses what the node's kernel mounts, so types and options come from fixed lists. No error contains an option's value.
 
 use super::{blocks, requirements::is_volume};
-use crate::{Task, Value, behaviour::Behaviour, report::quoted, validate::runs_images};
+use crate::{Task, Value, report::quoted, validate::runs_images};
 
-/// The first cluster version that admits network volumes. The state machine does not claim them, and sees none before this version.
-pub const NETWORK_VOLUMES_SINCE: u32 = Behaviour::NetworkVolumes.since();
 /// Maximum length of `device`, and of `o`, in bytes. The kernel reads one page of options.
 pub const MAX_OPTION_BYTES: usize = 2048;
 

@@ -1,26 +1,21 @@
-//! The node attributes that container settings require, and the settings that older agents do not support.
-
-pub use crate::deprecated::container_requirements::*;
+//! The node attributes that container settings require.
 
 use super::{
     SecurityOption, blocks,
     capabilities::Request,
-    compose::{COMPOSE_ATTRIBUTE, has_compose_settings, volume_mounts},
+    compose::volume_mounts,
     config_strings, image_setting,
     logging::Logging,
     network_volume::{is_writable, network_mounts},
     uses_unreserved_gpus,
 };
 use crate::{
-    Task, TaskGroup, Value,
-    bind_mount::BindMount,
-    container_network::{cni_networks, has_bridged_tasks, is_isolated},
-    network::NetworkMode,
+    Task, Value,
     node::HOST_NAMESPACES,
     validate::{BUILTIN_DRIVERS, runs_images},
 };
 
-/// Node attribute set by clients that support every feature that [`version_13_feature`] can return.
+/// Node attribute without which servers of 0.5.0 place no task with extended container settings.
 pub const EXTENDED_CONFIG: &str = "driver.docker.extended_config";
 /// Node attribute: whether `security_opt` may weaken the sandbox.
 pub const UNCONFINED: &str = "driver.docker.unconfined.enabled";
@@ -66,8 +61,6 @@ pub fn required_attributes(task: &Task) -> Vec<(&'static str, &'static str)> {
     let is_confined = runs_images(&task.driver) && !task.is_privileged();
     let weakens_sandbox = [SecurityOption::NoSeccomp, SecurityOption::Unmasked].iter().any(|option| option.is_set(task));
     let all = [
-        (has_compose_settings(task), COMPOSE_ATTRIBUTE, "support for Compose services (needs a newer floe)"),
-        (has_owned_volumes(task), OWNED_VOLUMES, "support for chown, and for named volumes without an image (needs a newer floe)"),
         (is_confined && weakens_sandbox, UNCONFINED, "permission for an unconfined security_opt (client.images.allow_unconfined)"),
         (is_confined && image_setting(task, "cgroupns") == Some("host"), HOST_NAMESPACES, "host namespace access (client.host_namespaces)"),
         (uses_unreserved_gpus(task), NVIDIA_RUNTIME, "runtime \"nvidia\" for tasks without a device block (client.images.allow_runtimes)"),
@@ -83,8 +76,8 @@ pub fn required_attributes(task: &Task) -> Vec<(&'static str, &'static str)> {
     all.into_iter().filter(|(needed, ..)| *needed).map(|(_, attribute, description)| (attribute, description)).collect()
 }
 
-/// The container `config` keys that cluster version 12 rejects, whatever their value.
-pub const VERSION_13_KEYS: [&str; 19] = [
+/// The container `config` keys that are read apart from the main configuration.
+pub const EXTENDED_KEYS: [&str; 19] = [
     "advertise_ipv6_address",
     "apparmor_profile",
     "arch",
@@ -105,55 +98,6 @@ pub const VERSION_13_KEYS: [&str; 19] = [
     "static_mac",
     "volume_driver",
 ];
-
-/// Names the group's first network or container setting that needs cluster version 13, because version 12 agents would ignore it or fail on
-/// it. A single CNI network does not count, because those agents never advertise one.
-pub fn version_13_feature(group: &TaskGroup) -> Option<&str> {
-    let network = group.network();
-    let is_host = network.is_none_or(|n| n.network_mode() == NetworkMode::Host);
-    let mut ports = group.networks.iter().flat_map(|n| n.ports());
-    let features = [
-        (group.networks.len() > 1, "several networks"),
-        (group.uses_csi(), "CSI"),
-        (is_host && network.is_some_and(|n| n.dns.is_some() || !n.hostname.is_empty()), "dns or hostname in host mode"),
-        (is_host && !cni_networks(group).is_empty(), "network_mode"),
-        (!is_host && group.tasks.iter().any(|task| !is_isolated(group, task)), "network_mode"),
-        (has_bridged_tasks(group) && network.is_some_and(|n| n.ports().next().is_some()), "mapped ports in host mode"),
-        (ports.any(|port| !port.protocol.is_empty()), "a port's protocol"),
-    ];
-    features.into_iter().find(|(used, _)| *used).map(|(_, name)| name).or_else(|| group.tasks.iter().find_map(task_feature))
-}
-
-fn task_feature(task: &Task) -> Option<&str> {
-    if task
-        .artifacts
-        .iter()
-        .any(|artifact| crate::task_path::unmounted_entry(&artifact.relative_dest).is_some_and(|entry| !entry.is_empty()))
-    {
-        return Some("an artifact outside local/");
-    }
-    if task.volume_mounts.iter().any(|mount| mount.propagation_mode == "bidirectional") {
-        return Some("propagation_mode \"bidirectional\"");
-    }
-    let needs_version_13 = |key: &str, value: &Value| match key {
-        "cap_add" => {
-            BUILTIN_DRIVERS.contains(&task.driver.as_str()) && {
-                let mut names = config_strings(task, key);
-                names.retain(|name| !name.contains("${"));
-                Request::new(&names, &[], task.wants_host_users()).first_denied(None).is_some()
-            }
-        }
-        "denied_envvars" => task.driver == "raw_exec",
-        _ if !runs_images(&task.driver) => false,
-        "tty" | "interactive" => *value == Value::Bool(true),
-        "cgroupns" => value == "host",
-        "security_opt" => config_strings(task, key).iter().any(|option| !option.starts_with("no-new-privileges")),
-        "volumes" => config_strings(task, key).into_iter().any(BindMount::is_shared),
-        "mount" | "mounts" => blocks(value).any(|mount| is_volume(mount) || propagation(mount).ends_with("shared")),
-        _ => VERSION_13_KEYS.contains(&key),
-    };
-    task.config.iter().find(|(key, value)| !value.is_null() && needs_version_13(key, value)).map(|(key, _)| key.as_str())
-}
 
 /// Whether a `mount` block is a named or anonymous volume.
 pub fn is_volume(mount: &Value) -> bool {

@@ -1,8 +1,6 @@
 //! floe's implementation of `connect` blocks: each upstream gets a local port, and a service's port is reachable only through declared
 //! upstreams.
 
-pub use crate::deprecated::service_connect::*;
-
 use super::{Service, requirements::group_services};
 use crate::{
     Allocation, TaskGroup,

@@ -1,7 +1,5 @@
 //! Ingress host names of services, and the variables that store their TLS certificates.
 
-pub use crate::deprecated::service_ingress::*;
-
 use super::routes::services;
 use crate::{Job, VariableKey, ids::DEFAULT_NAMESPACE};
 

@@ -6,15 +6,11 @@
 use super::ServiceRegistration;
 use crate::{
     Allocation, Node,
-    behaviour::Behaviour,
     container_network::{is_isolated, mapped_ports, namespace_mode},
     host_network::current_address,
     network::{NetworkMode, PortMapping},
 };
 use std::net::{Ipv4Addr, SocketAddr};
-
-/// The cluster version from which policies may grant `service-proxy`, which older servers cannot decode.
-pub const SERVICE_PROXY_SINCE: u32 = Behaviour::ServiceProxy.since();
 
 /// The network namespace in which a node opens a proxied connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -1,12 +1,9 @@
 //! A service's `ingress` block, and the routes that it declares. A route is a host name and a path prefix.
 
 use super::{Service, requirements::group_services};
-use crate::{Job, StringMap, TaskGroup, behaviour::Behaviour};
+use crate::{Job, StringMap};
 use std::net::IpAddr;
 
-/// The first cluster version in which jobs may have `ingress` blocks and wildcard host names, and in which a job's older versions keep
-/// their routes reserved.
-pub const INGRESS_ROUTES_SINCE: u32 = Behaviour::IngressRoutes.since();
 /// Node attribute set by ingress nodes that support `ingress` blocks and wildcard host names.
 pub const SERVES_ROUTES: &str = "floe.ingress_routes";
 /// The path prefix that covers every request.
@@ -158,22 +155,10 @@ pub fn is_address_range(text: &str) -> bool {
 }
 
 /// Keeps public traffic away from the canaries of a canonical job by giving their services an empty `ingress` block.
-///
-/// If the canaries of the `stored` version do get public traffic, leaves the job unchanged and returns a warning. Jobs that are managed
-/// from job files are resubmitted after every upgrade, and must not change as a result.
-pub fn apply_canary_default(job: &mut Job, stored: Option<&Job>) -> Option<String> {
+pub fn apply_canary_default(job: &mut Job) {
     let lacks_ingress_block = |service: &Service| service.ingress.is_none() && !service.hostnames.is_empty();
-    let exposes_canaries = |group: &TaskGroup| group.canaries() > 0 && group_services(group).any(lacks_ingress_block);
-    if stored.is_some_and(|stored| stored.task_groups.iter().any(exposes_canaries)) {
-        let group = &job.task_groups.iter().find(|group| exposes_canaries(group))?.name;
-        return Some(format!(
-            "the canaries of group {group:?} get public traffic, as in the registered version of this job; in a new job they would not. \
-             Set canary_traffic in an ingress block of the service"
-        ));
-    }
     for group in job.task_groups.iter_mut().filter(|group| group.canaries() > 0) {
         let all = group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services));
         all.filter(|service| lacks_ingress_block(service)).for_each(|service| service.ingress = Some(Box::default()));
     }
-    None
 }

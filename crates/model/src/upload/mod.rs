@@ -9,14 +9,11 @@ pub use store_paths::find_store_paths;
 
 use crate::{
     Job, Namespace, Task, Timestamp,
-    behaviour::Behaviour,
     container::compose::{volume_mounts, volume_option},
     group::Constraint,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first cluster version that stores uploads.
-pub const UPLOADS_SINCE: u32 = Behaviour::Uploads.since();
 /// The registry name of pushed images. It is never resolved by DNS.
 pub const IMAGE_REGISTRY: &str = "images.floe";
 /// The `config` key of a `nix` task that holds the digest of its closure.

@@ -2,7 +2,7 @@
 //!
 //! Every task may read these variables in its own namespace. The prefix was reserved before, so that grant exposes no older variable.
 
-use crate::{Task, behaviour::Behaviour, node::store_attribute};
+use crate::{Task, node::store_attribute};
 
 /// The path prefix of all keys.
 pub const PREFIX: &str = "nomad/kv/";
@@ -10,8 +10,6 @@ pub const PREFIX: &str = "nomad/kv/";
 pub const NODE_ATTRIBUTE: &str = "floe.kv";
 /// The node attribute with the comma-separated `consul.paths`, where `/` allows everything.
 pub const CONSUL_PATHS_ATTRIBUTE: &str = "consul.paths";
-/// The first cluster version whose servers all serve keys to templates.
-pub const KV_SINCE: u32 = Behaviour::TemplateKeys.since();
 
 /// The path of the variable that holds `key`. A byte that paths do not allow, and `~` itself, is written as `~` and two hexadecimal digits.
 pub fn path_of(key: &str) -> String {

@@ -4,7 +4,6 @@
 mod canonical;
 mod change;
 mod declared;
-mod deprecated;
 mod diff;
 mod generate;
 mod reference;

@@ -53,7 +53,11 @@ pub(super) fn check(state: &State, observed: &Observations) -> Vec<Finding> {
             found.extend((*newest).get(node.name.as_str()).is_none_or(|created| *created <= node.create_index).then(finding));
         } else {
             let fault = node.attributes.get(STORAGE_FAULT).map(|fault| failing_disk(node_object(node), fault));
-            found.extend([fault.or_else(|| full_disk(node)), filling_disk(node), components(node), consul(node)].into_iter().flatten());
+            found.extend(
+                [fault.or_else(|| full_disk(node)), filling_disk(node), components(node), consul(node), outdated(node)]
+                    .into_iter()
+                    .flatten(),
+            );
         }
     }
     // A node that was off for that long has usually been garbage-collected.
@@ -178,6 +182,15 @@ fn components(node: &Node) -> Option<Finding> {
             .causes(causes)
             .next("Repair it on the node.", status_command(node))
             .grace(COMPONENT_GRACE)
+    })
+}
+
+fn outdated(node: &Node) -> Option<Finding> {
+    node.is_outdated().then(|| {
+        let summary = format!("Node {} runs a floe that is too old for its servers", node.name);
+        Finding::new(node_object(node), Kind::ClientOutdated, Severity::Warning, &summary)
+            .cause("Its tasks keep running, but it gets no new allocations.")
+            .next("Upgrade floe on it.", status_command(node))
     })
 }
 

@@ -6,7 +6,6 @@ use floe_control::releases::placement;
 use floe_model::{
     Job,
     alloc::TaskPhase,
-    behaviour::Behaviour,
     data_volume::{DataVolume, Mobility},
     host_volume::VolumeClaim,
     ids::short,
@@ -20,10 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(super) fn check(state: &State) -> Vec<Finding> {
-    // A new problem would change the exit code of an older cluster's health scripts.
-    let is_checked = |job: &Job| !state.keeps_old(Behaviour::BypassedVolumes) || state.named_app(&job.namespace).is_some();
     let backed_up = state.jobs_that_write_volumes().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some()));
-    let bypassed = backed_up.filter(|job| is_checked(job)).filter_map(|job| check_job(state, job));
+    let bypassed = backed_up.filter_map(|job| check_job(state, job));
     let mut found: Vec<_> = bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect();
     found.extend(two_writers(state));
     for finding in split_between_jobs(state) {
@@ -65,9 +62,7 @@ fn two_writers(state: &State) -> Vec<Finding> {
 /// The jobs of an app that declare one shared volume, and have separate copies of it.
 fn split_between_jobs(state: &State) -> Vec<Finding> {
     let mut apps = BTreeMap::<_, Vec<&Job>>::new();
-    for job in
-        state.jobs_that_write_volumes().filter(|job| !state.keeps_old(Behaviour::SplitVolumes) || state.named_app(&job.namespace).is_some())
-    {
+    for job in state.jobs_that_write_volumes() {
         let app = state.named_app(&job.namespace).map(|app| app.name.as_str()).or(job.app());
         app.into_iter().for_each(|app| apps.entry((&job.namespace, app)).or_default().push(job));
     }

@@ -9,7 +9,6 @@ use crate::{
 use floe_control::traffic::{SiteHealth, TrafficSummary};
 use floe_model::{
     Job, JobKey, Nanos, Timestamp,
-    behaviour::Behaviour,
     problem::{Hostname, ObjectType, Severity},
     service::{CheckStatus, routes::services},
     traffic::{RequestCounts, Site, latency_bound},
@@ -37,16 +36,15 @@ fn of_site(state: &State, host: &Hostname, traffic: &TrafficSummary, now: Timest
     let object = Object { namespace: namespace.as_str(), id: &id, ..Object::named(ObjectType::Hostname, hostname) };
     let site = Site { namespace: namespace.clone(), hostname: hostname.clone(), service: service.clone() };
     let stated = services(job).find(|own| own.name == *service).and_then(|own| own.ingress.as_deref());
-    let is_new = !state.job_keeps_old(job, Behaviour::SiteTolerances);
-    let percent = stated.and_then(|block| block.tolerated_error_rate).or(is_new.then_some(DEFAULT_ERROR_PERCENT));
-    let latency = stated.and_then(|block| block.tolerated_latency).or(is_new.then_some(DEFAULT_LATENCY));
+    let percent = stated.and_then(|block| block.tolerated_error_rate).unwrap_or(DEFAULT_ERROR_PERCENT);
+    let latency = stated.and_then(|block| block.tolerated_latency).unwrap_or(DEFAULT_LATENCY);
     let trend = traffic.trends.get(&site);
 
-    let mut symptoms = vec![(Symptom::Outage(percent.unwrap_or(0)), traffic.sites.get(&site).cloned())];
-    if let Some(percent) = percent {
-        symptoms.push((Symptom::Errors(percent), trend.map(|trend| trend.errors(percent))));
-    }
-    if let Some(limit) = latency.filter(|limit| *limit > Nanos::ZERO).and_then(latency_bound) {
+    let mut symptoms = vec![
+        (Symptom::Outage(percent), traffic.sites.get(&site).cloned()),
+        (Symptom::Errors(percent), trend.map(|trend| trend.errors(percent))),
+    ];
+    if let Some(limit) = Some(latency).filter(|limit| *limit > Nanos::ZERO).and_then(latency_bound) {
         symptoms.push((Symptom::Slow(limit), trend.map(|trend| trend.latency(limit))));
     }
     symptoms.into_iter().find_map(|(symptom, health)| {

@@ -10,7 +10,7 @@ use floe_model::{
     AllocClientStatus, Allocation, Job, JobId, Nanos, Timestamp,
     ids::{DEFAULT_NAMESPACE, short},
     problem::{ObjectType, Severity},
-    volume_operation::{DataOperation, HoldReason, OperationPhase, VOLUME_SETS_SINCE, VolumeBackupStatus, VolumeRef},
+    volume_operation::{DataOperation, HoldReason, OperationPhase, VolumeBackupStatus, VolumeRef},
 };
 use floe_state::{State, known_volumes::VolumePolicy, volume_holds::mounted_by};
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ pub(super) fn is_planned_stop(state: &State, job: &Job, now: Timestamp) -> bool 
     // The stop does not explain a replacement that has failed, has lost its node, or has been up since.
     let is_returning = |alloc: &Allocation| {
         let Some(next) = state.alloc(&alloc.next_allocation) else { return alloc.next_allocation.is_empty() };
-        let may_be_starting = is_awaited(alloc) || state.cluster_version() < VOLUME_SETS_SINCE;
+        let may_be_starting = is_awaited(alloc);
         match next.client_status {
             AllocClientStatus::Pending => may_be_starting || next.task_states.unpack().values().all(|task| task.started_at.is_never()),
             AllocClientStatus::Running => may_be_starting,

@@ -1,5 +1,5 @@
 //! Client for external drivers: operator-provided services that run tasks, called with JSON over HTTP on a Unix socket. The protocol is
-//! specified in docs/reference/drivers.md.
+//! specified in docs/reference/external-drivers.md.
 //!
 //! | caller | request | when |
 //! |---|---|---|

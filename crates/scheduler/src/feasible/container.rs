@@ -2,7 +2,7 @@
 
 use floe_model::{
     Node, TaskGroup,
-    container::{self, capabilities::Request, moved_ports, requirements},
+    container::{self, capabilities::Request, requirements},
     container_network::{BRIDGE_IPV6, CNI_PROBLEM, cni_networks, namespace_mode},
     network::NetworkMode,
     service,
@@ -11,31 +11,21 @@ use floe_model::{
 /// A feature, attribute or resource that the node must have.
 #[derive(Debug)]
 pub(super) enum NodeRequirement<'a> {
-    Feature(&'a str),
     Attribute(&'static str, &'static str),
     Capabilities(&'a str, Request),
     Cni(&'a str),
     Cores(Vec<u16>),
     Architecture(&'a str),
     NvidiaGpu,
-    ServiceFeature(&'static str),
     BridgeIpv6,
 }
 
 /// The requirements of a group; most groups have none.
 pub(super) fn requirements(group: &TaskGroup) -> Vec<NodeRequirement<'_>> {
-    let mut all: Vec<_> = requirements::version_13_feature(group).map(NodeRequirement::Feature).into_iter().collect();
-    all.extend(cni_networks(group).into_iter().map(NodeRequirement::Cni));
-    all.extend(service::requirements::version_13_feature(group).map(NodeRequirement::ServiceFeature));
+    let mut all: Vec<_> = cni_networks(group).into_iter().map(NodeRequirement::Cni).collect();
     all.extend(
         (service::requirements::uses_ipv6(group) && namespace_mode(group) == NetworkMode::Bridge).then_some(NodeRequirement::BridgeIpv6),
     );
-    if !moved_ports::moved_ports(group).is_empty() {
-        all.push(NodeRequirement::Attribute(
-            moved_ports::NODE_ATTRIBUTE,
-            "support for containers that use the same port (needs a newer floe)",
-        ));
-    }
     for task in &group.tasks {
         all.extend(
             requirements::required_attributes(task)
@@ -56,12 +46,6 @@ impl NodeRequirement<'_> {
         let attribute = |name: &str| node.attributes.get(name).map(String::as_str);
         let resources = &node.node_resources;
         match self {
-            Self::Feature(name) => {
-                attribute(requirements::EXTENDED_CONFIG).is_none().then(|| format!("missing support for {name} (needs a newer floe)"))
-            }
-            Self::ServiceFeature(name) => attribute(service::requirements::SERVICE_HEALTH)
-                .is_none()
-                .then(|| format!("missing support for {name} (needs a newer floe)")),
             Self::BridgeIpv6 => {
                 attribute(BRIDGE_IPV6).is_none().then(|| "missing IPv6 bridge (client.bridge_network_subnet_ipv6)".to_owned())
             }

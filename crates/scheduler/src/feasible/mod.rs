@@ -18,9 +18,7 @@ use floe_model::{
     Job, Node, TaskGroup,
     ids::{ALL_NODE_POOL, DEFAULT_NODE_POOL},
     network::{NetworkMode, NetworkResource},
-    node::{CHANGE_SCRIPT_ATTRIBUTE, HOST_NAMESPACES, SCRIPT_ON_FIRST_RENDER, host_paths_attribute, privileged_attribute},
-    service::{Service, ServiceCheck},
-    task::ChangeMode,
+    node::{HOST_NAMESPACES, host_paths_attribute, privileged_attribute},
 };
 
 /// The node attribute that a client sets to `1` or `true` if it can connect allocations to its bridge.
@@ -74,18 +72,12 @@ pub(crate) struct Requirements<'a> {
     network: Option<(&'a NetworkResource, CacheSlot)>,
     pub(crate) devices: DeviceRequests<'a>,
     pub(crate) cores: CoreRequests<'a>,
-    /// The minimum `change_script` support level that the node must advertise; `None` if no template runs a change script.
-    min_script_support: Option<&'static str>,
     /// The driver of a privileged task.
     privileged_driver: Option<&'a str>,
     /// The driver of a task that mounts host paths.
     host_paths_driver: Option<&'a str>,
     /// Whether a task uses a host namespace.
     host_namespaces: bool,
-    /// Whether the group uses `resources.secrets` or a group-level `check_restart`. Older clients ignore both, and are recognized by their
-    /// lack of the host namespaces attribute.
-    needs_newer_client: bool,
-    is_child_job: bool,
     container: Vec<container::NodeRequirement<'a>>,
     spec: &'a TaskGroup,
 }
@@ -107,13 +99,9 @@ impl<'a> Requirements<'a> {
         }
         let drivers = drivers.into_iter().map(|d| (d, cache.slot(CheckKey::Driver(d.to_owned())))).collect();
         let network = group.network().map(|n| (n, cache.slot(CheckKey::Network(n.mode.clone()))));
-        let with_script = group.tasks.iter().flat_map(|t| &t.templates).filter(|t| t.change_mode == Some(ChangeMode::Script));
-        let min_script_support = with_script.map(|t| if t.script_at_start().is_some() { SCRIPT_ON_FIRST_RENDER } else { "1" }).max();
         let privileged_driver = group.tasks.iter().find(|t| t.is_privileged()).map(|t| t.driver.as_str());
         let host_paths_driver = group.tasks.iter().find(|t| t.wants_host_paths()).map(|t| t.driver.as_str());
         let host_namespaces = group.tasks.iter().any(|t| t.wants_host_namespaces());
-        let sets_secrets_size = group.tasks.iter().any(|t| t.resources().secrets_mb.is_some_and(|mb| mb > 0));
-        let needs_newer_client = sets_secrets_size || group.services.iter().any(has_group_level_restart);
         let (devices, cores) = (DeviceRequests::new(group), CoreRequests::new(group));
         Self {
             job: job_conditions,
@@ -122,12 +110,9 @@ impl<'a> Requirements<'a> {
             network,
             devices,
             cores,
-            min_script_support,
             privileged_driver,
             host_paths_driver,
             host_namespaces,
-            needs_newer_client,
-            is_child_job: !job.parent_id.is_empty(),
             container: container::requirements(group),
             spec: group,
         }
@@ -150,24 +135,12 @@ impl<'a> Requirements<'a> {
         if let Some((network, _)) = self.network.filter(|(n, slot)| !cache.check(*slot, node_index, || offers_network(n, node))) {
             return Some(format!("missing network mode {:?}", network.mode));
         }
-        if self
-            .min_script_support
-            .is_some_and(|required| node.attributes.get(CHANGE_SCRIPT_ATTRIBUTE).is_none_or(|supported| supported.as_str() < required))
-        {
-            return Some("missing change_script support (needs a newer floe)".to_owned());
-        }
         if let Some(driver) = self.privileged_driver.filter(|d| !node.attributes.get(&privileged_attribute(d)).is_some_and(|v| is_true(v)))
         {
             return Some(format!("missing privileged containers of driver {driver:?} (client.images.privileged)"));
         }
         if self.host_namespaces && !node.attributes.get(HOST_NAMESPACES).is_some_and(|v| is_true(v)) {
             return Some("missing host namespace access (client.host_namespaces)".to_owned());
-        }
-        if self.needs_newer_client && !node.attributes.contains_key(HOST_NAMESPACES) {
-            return Some("missing support for resources.secrets or group-level check_restart (needs a newer floe)".to_owned());
-        }
-        if self.is_child_job && !node.attributes.contains_key(floe_model::child_job::CHILD_JOBS_ATTRIBUTE) {
-            return Some("missing support for periodic and dispatched jobs (needs a newer floe)".to_owned());
         }
         // Filter only on an explicit false value, because older clients do not set this attribute.
         if let Some(driver) = self.host_paths_driver.filter(|d| node.attributes.get(&host_paths_attribute(d)).is_some_and(|v| !is_true(v)))
@@ -178,12 +151,6 @@ impl<'a> Requirements<'a> {
         let devices = || self.devices.filter_reason(node).or_else(|| self.cores.filter_reason(node));
         host_network.or_else(|| volumes::filter_reason(self.spec, node)).or_else(devices).or_else(|| unsupported(self.spec))
     }
-}
-
-/// Whether a check of the service restarts all main tasks of its group.
-fn has_group_level_restart(service: &Service) -> bool {
-    let has_no_task = |check: &ServiceCheck| check.task_name.is_empty() && service.task_name.is_empty();
-    service.checks.iter().any(|check| has_no_task(check) && check.check_restart.as_ref().is_some_and(|restart| restart.limit > 0))
 }
 
 /// Describes the first condition that does not hold.
@@ -233,7 +200,6 @@ mod tests {
         group::Constraint,
         network::Port,
         node::{DriverInfo, HostNetworkInfo, HostVolumeInfo},
-        task::{ChangeScript, Template},
         volume::VolumeRequest,
     };
 
@@ -291,21 +257,6 @@ mod tests {
         assert_eq!(filter_reason(&j, &node()).unwrap(), "missing drivers");
         j.constraints.push(constraint("${attr.kernel.name}", "windows"));
         assert_eq!(filter_reason(&j, &node()).unwrap(), "${attr.kernel.name} = windows");
-    }
-
-    #[test]
-    fn change_script_requires_client_support() {
-        let mut j = job();
-        j.task_groups[0].tasks[0].templates = vec![Template { change_mode: Some(ChangeMode::Script), ..Template::default() }];
-        let mut n = node();
-        assert_eq!(filter_reason(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
-        n.attributes.insert(CHANGE_SCRIPT_ATTRIBUTE.to_owned(), "1".to_owned());
-        assert_eq!(filter_reason(&j, &n), None);
-        let on_first_render = ChangeScript { run_on_first_render: Some(true), ..ChangeScript::default() };
-        j.task_groups[0].tasks[0].templates[0].change_script = Some(on_first_render);
-        assert_eq!(filter_reason(&j, &n).unwrap(), "missing change_script support (needs a newer floe)");
-        n.attributes.insert(CHANGE_SCRIPT_ATTRIBUTE.to_owned(), SCRIPT_ON_FIRST_RENDER.to_owned());
-        assert_eq!(filter_reason(&j, &n), None);
     }
 
     #[test]

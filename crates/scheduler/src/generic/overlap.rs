@@ -32,7 +32,7 @@ impl<'a> GenericScheduler<'a, '_> {
             group_of(old).is_some_and(|old_group| group.may_overlap_with(old_group, is_drain))
                 && !crate::volumes::is_single_writer(self.request.view, old)
         };
-        if !supports_rollouts(self.request.view, self.job) || !is_serving || !reports_health || !is_safe() {
+        if !supports_rollouts(self.job) || !is_serving || !reports_health || !is_safe() {
             return false;
         }
         // Leave `previous` empty, or the client would wait for the old allocation to stop before starting this one.

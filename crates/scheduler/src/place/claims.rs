@@ -150,6 +150,7 @@ impl<'a> Placer<'a> {
             None => ", which is gone",
             Some(node) if node.status.is_unreachable() => ", which is unreachable",
             Some(node) if node.drain => ", which is draining",
+            Some(node) if node.is_outdated() => ", whose floe must be upgraded",
             Some(node) if !node.is_schedulable() => ", which is ineligible",
             Some(node) if is_volume_replaced(data, node) => ", where the name now belongs to another volume",
             Some(_) => "",

@@ -56,10 +56,9 @@ impl Inputs<'_> {
     }
 }
 
-/// Whether the job may use canaries and start-first replacement, where two allocations share an index. This needs a service job and
-/// upgraded servers: an older leader would immediately stop one of the two.
-pub(crate) fn supports_rollouts(view: &State, job: &Job) -> bool {
-    job.job_type == JobType::Service && view.cluster_version() >= floe_state::rollout::ROLLOUTS
+/// Whether the job may use canaries and start-first replacement, where two allocations share an index.
+pub(crate) fn supports_rollouts(job: &Job) -> bool {
+    job.job_type == JobType::Service
 }
 
 /// The changes that a group needs.
@@ -157,7 +156,7 @@ pub(crate) fn reconcile<'a>(
     let mut result =
         ReconcileResult { has_current_version: allocs.iter().any(|a| is_current(a, inputs.job)), ..ReconcileResult::default() };
     let (canaries, allocs): (Vec<&Arc<Allocation>>, Vec<_>) = allocs.iter().copied().partition(|alloc| alloc.is_canary());
-    let supports_rollouts = supports_rollouts(inputs.view, inputs.job);
+    let supports_rollouts = supports_rollouts(inputs.job);
     result.desired_canaries = if supports_rollouts { canary::desired_count(inputs, &allocs, blocker) } else { 0 };
     let inputs = &Inputs { is_update_held: inputs.is_update_held || result.desired_canaries > 0, ..*inputs };
     result.fallback = fallback::version(inputs, &allocs).filter(|_| supports_rollouts);

@@ -10,11 +10,7 @@ use crate::{
     reconcile::rollout::{self, CurrentDeployment},
 };
 use floe_model::{AllocClientStatus, Allocation, Deployment, EvalTrigger, Job, JobType, TaskGroup, deployment::DeploymentStatus};
-use floe_state::{
-    State,
-    ids::IdSource,
-    plan::{DeploymentUpdate, SYSTEM_DEPLOYMENTS},
-};
+use floe_state::{State, ids::IdSource, plan::DeploymentUpdate};
 use std::collections::{BTreeMap, BTreeSet};
 
 const UNHEALTHY: &str = "Failed due to unhealthy allocations";
@@ -33,10 +29,10 @@ pub(super) struct Rollout<'a> {
 }
 
 impl<'a> Rollout<'a> {
-    /// `None` for a sysbatch job, or while any server is too old to support system job deployments.
+    /// `None` for a sysbatch job.
     pub(super) fn of(request: &Request<'a>, job: &'a Job) -> Option<Self> {
         let Request { view, eval, .. } = *request;
-        if job.job_type != JobType::System || view.cluster_version() < SYSTEM_DEPLOYMENTS {
+        if job.job_type != JobType::System {
             return None;
         }
         let mut rollout = Rollout {

@@ -9,7 +9,7 @@ use floe_model::{
     host_volume::VolumeClaim,
     ids::{alloc_index, alloc_name},
 };
-use floe_state::{State, host_volumes::PendingAlloc, volume_claims::DATA_CLAIMS};
+use floe_state::{State, host_volumes::PendingAlloc};
 use std::collections::BTreeSet;
 
 /// The only nodes on which an allocation finds the data of a volume that it has no claim on.
@@ -40,9 +40,6 @@ fn writes(group: &TaskGroup, alloc_name: &str, volume: &DataVolume) -> bool {
 
 /// Where `pending` finds each volume that it only reads. `placed` are the plan's placements, which have no claims yet.
 pub(crate) fn of_reader(view: &State, pending: PendingAlloc<'_>, placed: &[Allocation]) -> Vec<DataNodes> {
-    if view.cluster_version() < DATA_CLAIMS {
-        return Vec::new();
-    }
     read_volumes(pending.group, pending.name).iter().filter_map(|volume| locate(view, pending, placed, volume)).collect()
 }
 

@@ -3,12 +3,9 @@
 use crate::feasible::{Requirements, cache::FeasibilityCache, is_in_datacenter_and_pool};
 use floe_model::{
     Job, JobType, TaskGroup,
-    app::APPS_SINCE,
-    behaviour::Behaviour,
     data_volume::{DataVolume, Mobility, shared_volumes},
     host_volume::{AccessMode, VolumeClaim},
     ids::{alloc_index, alloc_name},
-    volume_mark::MARKS_SINCE,
 };
 use floe_state::{State, host_volumes::PendingAlloc, volume_claims::DataLocation};
 
@@ -17,27 +14,25 @@ use floe_state::{State, host_volumes::PendingAlloc, volume_claims::DataLocation}
 pub(crate) fn expected_data<'a>(view: &'a State, pending: PendingAlloc<'_>) -> Vec<DataLocation<'a>> {
     let PendingAlloc { job, group, name } = pending;
     let mut known = view.data_locations(pending);
-    if view.cluster_version() >= APPS_SINCE {
-        let shared = shared_volumes(group);
-        for volume in DataVolume::all(job, group, name) {
-            if volume.is_named
-                && shared.contains(volume.name.as_str())
-                && !known.iter().any(|data| data.volume == volume && !data.claim.released)
-                && let Some(claim) = shared_copy(view, job, &volume)
-            {
-                known.retain(|data| data.volume != volume);
-                known.push(DataLocation { volume: volume.clone(), claim, node: &claim.node_id, is_required: true });
-            }
-            if volume.is_named
-                && known.iter().all(|data| data.volume != volume)
-                && let Some(claim) = existing_copy(view, pending, &volume)
-            {
-                known.push(DataLocation { volume, claim, node: &claim.node_id, is_required: true });
-            }
+    let shared = shared_volumes(group);
+    for volume in DataVolume::all(job, group, name) {
+        if volume.is_named
+            && shared.contains(volume.name.as_str())
+            && !known.iter().any(|data| data.volume == volume && !data.claim.released)
+            && let Some(claim) = shared_copy(view, job, &volume)
+        {
+            known.retain(|data| data.volume != volume);
+            known.push(DataLocation { volume: volume.clone(), claim, node: &claim.node_id, is_required: true });
+        }
+        if volume.is_named
+            && known.iter().all(|data| data.volume != volume)
+            && let Some(claim) = existing_copy(view, pending, &volume)
+        {
+            known.push(DataLocation { volume, claim, node: &claim.node_id, is_required: true });
         }
     }
     let is_settled = known.iter().any(|data| data.is_required || data.claim.job_id == job.id);
-    if is_settled || group.volumes.is_empty() || job.job_type != JobType::Service || view.cluster_version() < MARKS_SINCE {
+    if is_settled || group.volumes.is_empty() || job.job_type != JobType::Service {
         return known;
     }
     let written = DataVolume::written(group, name).into_iter();
@@ -78,9 +73,6 @@ fn existing_copy<'a>(view: &'a State, pending: PendingAlloc<'_>, volume: &DataVo
         return Some(claim);
     }
     let app = job.app()?;
-    if view.keeps_old(Behaviour::VolumeOfApp) && view.named_app(&job.namespace).is_none() {
-        return None;
-    }
     claims_of_others(view, pending, volume)
         .into_iter()
         .find(|claim| view.job(&claim.job_key()).is_some_and(|other| other.app() == Some(app)))

@@ -2,7 +2,7 @@
 
 use crate::{
     dependencies::with_first_stage,
-    failed_updates::{at_cluster_version, force_drain},
+    failed_updates::force_drain,
     rollouts::{submit, tick},
     support::{World, job, key},
 };
@@ -68,7 +68,7 @@ fn unfinished_stage_blocks_dependents_from_cluster_version_14() {
         (14, INTERRUPTED, Some("web.first[0]"), JobStatus::Running),
         (13, TIMED_OUT, Some("web.g[0]"), JobStatus::Running),
     ] {
-        let mut w = at_cluster_version(1, cluster_version);
+        let mut w = World::at(cluster_version, 1);
         submit(&mut w, &with_first_stage(&job("web", JobType::Batch, 1)));
         let first = w.find_alloc("web.first[0]");
         complete(&mut w, &first, description);

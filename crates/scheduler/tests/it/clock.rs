@@ -28,7 +28,7 @@ fn step_clock(w: &mut World, seconds: i64) {
     w.advance_clock(seconds);
     let change = watch.tick(&w.state, w.now, Nanos::ZERO).unwrap();
     assert_eq!((change, watch.can_enforce_deadlines()), (ClockChange::Stepped(Nanos::from_secs(seconds)), seconds < 0));
-    let command = change.command(&w.state).unwrap();
+    let command = change.command();
     assert_eq!(w.run(command), Outcome::Done);
     assert!(!w.state.has_future_timers(w.now));
 }
@@ -143,12 +143,4 @@ fn new_leader_detects_timers_from_a_clock_that_was_ahead() {
     let w = periodic("@daily");
     let detect = |behind: i64| ClockWatch::default().tick(&w.state, w.now.plus(Nanos(-behind)), Nanos::ZERO);
     assert_eq!([TOLERANCE.0, TOLERANCE.0 + 1].map(detect), [None, Some(ClockChange::Behind)]);
-}
-
-#[test]
-fn timer_adjustments_wait_for_version_14() {
-    let mut w = World::default();
-    w.run(Command::SetClusterVersion { version: 13 });
-    assert_eq!(ClockChange::Behind.command(&w.state), None);
-    assert_eq!(ClockChange::Behind.command(&w.upgraded().state).unwrap().since(), 14);
 }

@@ -11,7 +11,6 @@ use floe_model::{
 };
 use floe_state::{
     Command, Outcome,
-    command::RegisterJob,
     csi::CsiAction,
     volume_operations::{Advance, DataChange, HoldAction},
 };
@@ -186,19 +185,8 @@ fn detaching_without_a_controller_requires_force() {
 }
 
 #[test]
-fn csi_needs_cluster_version_13() {
-    let job = Box::new(csi_job(1, "single-node-writer", false));
-    let register = floe_state::Command::RegisterJob(floe_state::command::RegisterJob {
-        job,
-        submission: None,
-        enforce_index: None,
-        eval_priority: None,
-    });
-    assert_eq!([register.since(), CsiAction::Close.into_command(Default::default()).since()], [13; 2]);
-    assert!(
-        !serde_json::to_string(&node(1)).unwrap().contains("CSI"),
-        "nodes without CSI serialize as before, so their digests do not change"
-    );
+fn a_node_without_csi_keeps_its_digest() {
+    assert!(!serde_json::to_string(&node(1)).unwrap().contains("CSI"));
 }
 
 /// A cluster of two nodes that can mount the volume for an operation, with a running writer on the first.
@@ -226,17 +214,6 @@ fn with_backed_up_writer() -> (World, VolumeRef) {
 
 fn change(w: &mut World, change: DataChange) -> Outcome {
     w.run(Command::VolumeData(Box::new(change)))
-}
-
-#[test]
-fn backups_of_csi_volumes_and_dumps_for_an_upgrade_need_cluster_version_17() {
-    let (w, volume) = with_backed_up_writer();
-    let job = Box::new(Job::clone(w.state.jobs().next().unwrap()));
-    assert_eq!(Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }).since(), 17);
-    let since = |operation| Command::VolumeData(Box::new(DataChange::start(vec![operation], false))).since();
-    assert_eq!(since(DataOperation { volume, ..DataOperation::default() }), 17);
-    assert_eq!(since(DataOperation { is_for_upgrade: true, ..DataOperation::default() }), 17);
-    assert_eq!(since(DataOperation::default()), 14);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! `depends_on` between groups and jobs.
 
 use crate::{
-    failed_updates::at_cluster_version,
     rollouts::{latest_deployment, report_healthy, submit, tick, versions, with_group_fields},
     support::{World, job, key, node, service, with_new_env},
 };
@@ -107,7 +106,7 @@ fn healthy_condition_uses_current_checks_from_cluster_version_14() {
     ] {
         for (cluster_version, is_met) in [(13, met_in_13), (14, met_in_14)] {
             let services = json!([{"Name": "db", "Provider": "nomad", "Checks": [{"Type": "tcp", "OnUpdate": on_update}]}]);
-            let (mut w, mut client) = (at_cluster_version(0, cluster_version), node(1));
+            let (mut w, mut client) = (World::at(cluster_version, 0), node(1));
             client.attributes.insert(SERVICE_HEALTH.to_owned(), "true".to_owned());
             w.add_node(client);
             submit(

@@ -64,18 +64,6 @@ fn missing_device_is_explained() {
 }
 
 #[test]
-fn devices_wait_until_all_servers_are_upgraded() {
-    let mut w = World::default();
-    w.add_node(with_gpus(1, 1));
-    w.register(&gpu_job("web", 1, 1));
-    w.process_due_evals();
-    assert!(w.log.contains("not supported yet: devices, until all servers are upgraded"), "{}", w.log);
-    w = w.upgraded();
-    w.process_blocked_evals();
-    assert_eq!(devices_in_use(&w).len(), 1);
-}
-
-#[test]
 fn second_plan_for_the_last_device_is_rejected() {
     let mut w = world(1);
     w.register(&gpu_job("a", 1, 1));

@@ -9,7 +9,7 @@ use floe_model::{
     node::HostVolumeInfo,
     volume::VolumeRequest,
 };
-use floe_state::{Command, Outcome, State, command::RegisterJob, ids::IdSource};
+use floe_state::{Command, Outcome, State, ids::IdSource};
 use std::{collections::BTreeSet, sync::Arc};
 
 fn volume_node(i: usize) -> Node {
@@ -223,23 +223,6 @@ fn a_plan_from_before_the_reconnect_is_rejected() {
     w.add_node(volume_node(1));
     assert_eq!(w.run(Command::Plan(Box::new(plan))), Outcome::Plan { rejected: vec!["n1".into()] });
     assert_eq!(summary_after(&mut w, 0), "ready: n1 run/running");
-}
-
-#[test]
-fn cluster_version_12_neither_keeps_nor_adopts() {
-    let mut w = World::default();
-    w.run(Command::SetClusterVersion { version: 12 });
-    let mut w = after_missed_heartbeat(w, &with_volume(service(1), false), 1);
-    converge(&mut w);
-    assert!(w.state.allocs().all(|a| !a.desired_transition.adopt));
-    assert_eq!(reconnect(&mut w), "ready: n1 stop/lost, n1 run/running");
-    w.add_node(Node { restarting: true, ..volume_node(1) });
-    assert!(w.state.nodes().all(|n| !n.restarting));
-    let job = Box::new(with_disconnect(service(1), 60, true, ""));
-    let register = Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None });
-    for command in [register, Command::MarkRestarting { node: "n1".into() }, Command::ExpireDisconnected { node: "n1".into() }] {
-        assert_eq!(command.since(), 13, "{}", command.name());
-    }
 }
 
 #[test]

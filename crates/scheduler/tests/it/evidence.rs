@@ -1,7 +1,6 @@
 //! Garbage collection retains the last failed allocations of each group, without any effect on scheduling.
 
 use crate::{
-    failed_updates::at_cluster_version,
     rollouts::{advance, latest_deployment, running, submit, tick, updating, with_group_fields},
     support::{World, job, key, node, service},
 };
@@ -19,7 +18,6 @@ use floe_model::{
 use floe_state::{
     Command, Outcome,
     children::{Dispatch, LaunchCause, LaunchChild},
-    retained::RETAINED_ALLOCS,
 };
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -187,15 +185,5 @@ fn purging_and_manual_collection_remove_retained_allocations() {
         }
         collect_with(&mut w, 0, thresholds);
         assert_eq!((w.state.allocs().count(), w.state.jobs().count()), (0, 0));
-    }
-}
-
-#[test]
-fn allocations_are_retained_from_cluster_version_14() {
-    assert_eq!(Command::RetainAllocs { ids: Vec::new() }.since(), 14);
-    for (version, kept) in [(RETAINED_ALLOCS - 1, 0), (RETAINED_ALLOCS, 1)] {
-        let (mut w, _) = failed_batch(at_cluster_version(1, version));
-        collect(&mut w, 25);
-        assert_eq!((w.state.allocs().count(), w.state.jobs().count()), (kept, kept));
     }
 }

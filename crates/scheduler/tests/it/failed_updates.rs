@@ -11,12 +11,6 @@ use floe_model::{AllocClientStatus::Failed, Job, JobStatus, Nanos, NodeStatus, d
 use floe_state::{Command, drain::DrainChange, rollout::DeploymentAction, scaling::ScaleJob};
 use serde_json::json;
 
-pub(crate) fn at_cluster_version(nodes: usize, version: u32) -> World {
-    let mut w = World::with_nodes(nodes);
-    w.run(Command::SetClusterVersion { version });
-    w
-}
-
 pub(crate) fn force_drain(w: &mut World, node: &str) {
     let change = DrainChange::Begin { node: node.into(), deadline: Nanos(-1), ignore_system_jobs: false, meta: Default::default() };
     w.run(Command::Drain(Box::new(change)));
@@ -39,7 +33,7 @@ fn with_canary(count: i64) -> Job {
 #[test]
 fn resubmitting_retries_a_failed_deployment_from_cluster_version_14() {
     for (cluster_version, status, retried) in [(13, JobStatus::Running, vec![]), (14, JobStatus::Pending, vec![1])] {
-        let mut w = at_cluster_version(1, cluster_version);
+        let mut w = World::at(cluster_version, 1);
         submit(&mut w, &service(1));
         fail_deployment(&mut w, 0);
         w.evaluate("web");
@@ -83,7 +77,7 @@ fn a_retry_keeps_healthy_allocations_and_replaces_a_hung_one() {
 fn an_unplaced_update_has_a_deadline_from_cluster_version_14() {
     for (cluster_version, status) in [(13, DeploymentStatus::Running), (14, DeploymentStatus::Failed)] {
         // Eight allocations fill the node.
-        let mut w = at_cluster_version(1, cluster_version);
+        let mut w = World::at(cluster_version, 1);
         submit(&mut w, &with_canary(8));
         report_healthy(&mut w, 1);
         submit(&mut w, &with_new_env(&with_canary(8), "1"));

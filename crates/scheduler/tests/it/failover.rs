@@ -16,7 +16,7 @@ use floe_model::{
 };
 use floe_state::{
     Command,
-    command::{AllocUpdate, RegisterJob},
+    command::AllocUpdate,
     databases::{DatabaseChange, DatabaseRow, LEADER_KEY},
 };
 use serde_json::{Value, json};
@@ -236,11 +236,4 @@ fn what_cannot_be_replicated_is_refused() {
         let found = refusal(fields);
         assert!(found.as_ref().is_some_and(|text| text.contains(reason)), "{reason}: {found:?}");
     }
-}
-
-#[test]
-fn failover_and_archives_need_cluster_version_17() {
-    let job = Box::new(database());
-    assert_eq!(Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }).since(), 17);
-    assert_eq!(Command::from(DatabaseChange::Leave("a".into())).since(), 17);
 }

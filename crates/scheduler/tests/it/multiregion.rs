@@ -13,12 +13,11 @@ use floe_model::{
     diff::DiffType,
     group::UpdateStrategy,
     job::{Multiregion, MultiregionRegion, MultiregionStrategy},
-    multiregion::{MAX_JOB_REGIONS, MULTIREGION_SINCE, Progress},
+    multiregion::{MAX_JOB_REGIONS, Progress},
 };
 use floe_scheduler::diff::diff;
 use floe_state::{
     Command, Outcome,
-    command::RegisterJob,
     multiregion::RegionStep,
     rollout::{DeploymentAction, RolloutChange},
     scaling::ScaleJob,
@@ -475,11 +474,4 @@ fn the_diff_shows_region_order_but_not_the_rollout() {
     assert_eq!(diff(Some(&old), Some(&new)).diff_type, DiffType::None);
     new.multiregion.as_mut().unwrap().regions.reverse();
     assert_eq!(diff(Some(&old), Some(&new)).objects[0].fields[0].name, "Regions[order]");
-}
-
-#[test]
-fn multiregion_commands_need_cluster_version_14() {
-    let register = RegisterJob { job: Box::new(job(1, "", false)), submission: None, enforce_index: None, eval_priority: None };
-    let step = RolloutChange::Deployment("d".into(), DeploymentAction::Region(RegionStep::Start));
-    assert_eq!([Command::RegisterJob(register).since(), Command::Rollout(Box::new(step)).since()], [MULTIREGION_SINCE; 2]);
 }

@@ -2,7 +2,6 @@
 
 use crate::support::{World, job, node, service};
 use floe_model::{JobType, Node, node::STORAGE_PROBLEM};
-use floe_state::Command;
 
 fn full_disk_node() -> Node {
     let mut node = node(1);
@@ -42,9 +41,26 @@ fn a_failed_placement_counts_the_nodes_with_a_full_disk() {
 
 #[test]
 fn storage_problems_need_cluster_version_14() {
-    let mut w = World::default();
-    w.run(Command::SetClusterVersion { version: 13 });
+    let mut w = World::at(13, 0);
     w.add_node(full_disk_node());
     let node = w.state.node(&node(1).id).unwrap();
     assert!(node.is_schedulable() && node.events.len() == 1, "{node:?}");
+}
+
+#[test]
+fn an_outdated_client_keeps_its_allocations_and_gets_no_new_ones() {
+    use floe_model::{JobType, failover::FAILOVER_ATTRIBUTE};
+    let (mut w, mut client) = (World::with_nodes(1), node(1));
+    w.register(&crate::support::job("agent", JobType::System, 1));
+    w.process_due_evals();
+    client.attributes.insert("nomad.version".to_owned(), "0.4.0".to_owned());
+    w.add_node(client.clone());
+    w.register(&crate::support::service(1));
+    w.process_due_evals();
+    assert_eq!(["agent", "web"].map(|job| w.live_allocs(job).len()), [1, 0]);
+    client.attributes.insert(FAILOVER_ATTRIBUTE.to_owned(), "true".to_owned());
+    w.add_node(client);
+    w.process_due_evals();
+    w.process_blocked_evals();
+    assert_eq!(["agent", "web"].map(|job| w.live_allocs(job).len()), [1, 1]);
 }

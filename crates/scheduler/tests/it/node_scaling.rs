@@ -290,10 +290,3 @@ fn a_cancelled_drain_and_a_dry_run_delete_nothing() {
     pool.run_rounds(4);
     assert!(pool.servers == ["m1"] && pool.record().active() == 1);
 }
-
-#[test]
-fn machines_need_cluster_version_13() {
-    let note =
-        MachineChange { pool: POOL.to_owned(), machine: String::new(), action: MachineAction::Note, message: String::new(), error: false };
-    assert_eq!(Command::Machine(Box::new(note)).since(), 13);
-}

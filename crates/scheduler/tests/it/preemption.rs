@@ -66,8 +66,7 @@ fn only_the_holder_of_a_port_is_evicted_and_only_in_an_upgraded_cluster() {
         job
     };
     for (version, placed) in [(12, 0), (13, 1)] {
-        let mut world = World::with_nodes(1);
-        world.run(Command::SetClusterVersion { version });
+        let mut world = World::at(version, 1);
         start(&mut world, &sized_job("other", JobType::Service, 1, 10, 1));
         start(&mut world, &with_port(sized_job("holder", JobType::Service, 1, 20, 1)));
         assert_eq!(start(&mut world, &with_port(sized_job("proxy", JobType::System, 1, 50, 1))), placed);

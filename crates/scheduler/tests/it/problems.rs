@@ -10,7 +10,7 @@ use floe_model::{
     alloc::{AllocDeploymentStatus, AllocUpdate, TaskPhase},
     child_job::CHILD_JOBS_ATTRIBUTE,
     job::PeriodicConfig,
-    problem::{Hostname, HostnameCertificate, NotificationStatus, PROBLEMS_SINCE, Silence},
+    problem::{Hostname, HostnameCertificate, NotificationStatus, Silence},
     service::{CheckState, CheckStatus, Service, ServiceCheck, ingress::INGRESS_PORT, requirements::SERVICE_HEALTH},
 };
 use floe_problems::{
@@ -140,8 +140,7 @@ fn shop(count: i64) -> Job {
 }
 
 #[test]
-fn problems_wait_for_cluster_version_14_and_survive_a_restart() {
-    assert_eq!((Command::Problems(Box::new(ProblemChange::Unsilence(Vec::new()))).since(), PROBLEMS_SINCE), (14, 14));
+fn problems_survive_a_restart() {
     let mut cluster = Cluster::with_shop(1, 1);
     cluster.report_all("web", Some("down"));
     assert_eq!(cluster.titles(60).len(), 1);

@@ -19,8 +19,7 @@ fn web(name: &str) -> Job {
 }
 
 fn running(version: u32, name: &str) -> World {
-    let mut w = World::with_nodes(1);
-    w.run(Command::SetClusterVersion { version });
+    let mut w = World::at(version, 1);
     w.register(&web(name));
     w.process_due_evals();
     w.report_running("web", Some(true));
@@ -99,8 +98,7 @@ fn check_statuses_are_dropped_before_version_13() {
     for (version, reports_checks, expected) in
         [(12, true, [None; 2]), (13, true, [Some(Critical), Some(Warning)]), (13, false, [Some(Passing); 2])]
     {
-        let mut w = World::with_nodes(1);
-        w.run(Command::SetClusterVersion { version });
+        let mut w = World::at(version, 1);
         let mut n = (**w.state.nodes().next().unwrap()).clone();
         n.attributes.extend(reports_checks.then(|| (SERVICE_HEALTH.to_owned(), "1".to_owned())));
         w.add_node(n);
@@ -132,8 +130,7 @@ fn check_statuses_are_dropped_before_version_13() {
 #[test]
 fn dynamic_port_maps_to_service_port_80_from_version_14() {
     for (value, to, expected) in [(0, 0, 80), (0, -1, 80), (0, 8080, 8080), (81, 0, 81), (81, 8080, 8080)] {
-        let (mut w, mut job) = (World::with_nodes(1), web("a"));
-        w.run(Command::SetClusterVersion { version: 13 });
+        let (mut w, mut job) = (World::at(13, 1), web("a"));
         let network = &mut job.task_groups[0].networks[0];
         (network.mode, network.reserved_ports[0].value, network.reserved_ports[0].to) = ("host".to_owned(), value, to);
         if value == 0 {
@@ -147,16 +144,6 @@ fn dynamic_port_maps_to_service_port_80_from_version_14() {
         w.run(Command::SetClusterVersion { version: 14 });
         assert_eq!(port(&w), expected, "static = {value}, to = {to}");
     }
-}
-
-#[test]
-fn new_service_settings_are_not_placed_on_older_clients() {
-    let mut w = World::with_nodes(1);
-    let mut job = web("a");
-    job.task_groups[0].services[0].provider = "consul".to_owned();
-    w.register(&job);
-    w.process_due_evals();
-    assert!(w.live_allocs("web").is_empty());
 }
 
 #[test]

@@ -6,7 +6,6 @@ pub(crate) mod placement;
 mod review;
 
 use crate::{
-    failed_updates::at_cluster_version,
     rollouts::{tick, with_group_fields},
     support::{World, job, key, service, with_new_env},
 };
@@ -17,9 +16,9 @@ use floe_model::{
     alloc::{AllocUpdate, TaskPhase},
     canonical::canonicalize,
     job::PeriodicConfig,
-    release::{JobRelease, Release, ReleaseStatus as Status, StepStatus, dependencies_first},
+    release::{Release, ReleaseStatus as Status, StepStatus, dependencies_first},
 };
-use floe_state::{Command, Outcome, command::RegisterJob, variables::VariableChange};
+use floe_state::{Command, Outcome};
 use proptest::prelude::*;
 use serde_json::json;
 use std::{collections::BTreeSet, sync::Arc};
@@ -103,12 +102,7 @@ fn finish(w: &mut World) -> Status {
 }
 
 fn released(versions: &[&str]) -> World {
-    released_in(floe_state::command::CLUSTER_VERSION, versions)
-}
-
-/// Like [`released`], in a cluster that was created at a cluster version, and upgraded.
-fn released_in(created_at: u32, versions: &[&str]) -> World {
-    let mut w = at_cluster_version(3, created_at).upgraded();
+    let mut w = World::with_nodes(3);
     for version in versions {
         deploy(&mut w, version).unwrap();
         assert_eq!(finish(&mut w), Status::Successful, "{:?}", latest(&w).description);
@@ -134,20 +128,7 @@ fn runs(w: &World) -> usize {
 }
 
 #[test]
-fn releases_wait_for_cluster_version_15() {
-    let w = at_cluster_version(1, 14);
-    let job = Box::new(Job { release: Some(JobRelease::default()), ..service(1) });
-    let change =
-        VariableChange::Delete { key: floe_model::VariableKey { namespace: "default".into(), path: "a".into() }, check_index: None };
-    for command in [
-        releases::begin(&w.state, releases::deploy(&w.state, &request(app("1"))).unwrap()).unwrap().into(),
-        Command::RegisterJob(RegisterJob { job, submission: None, enforce_index: None, eval_priority: None }),
-        Command::ChangeSecret { change: Box::new(change), readers: Vec::new(), keys: Vec::new() },
-        Command::OpenConsole(Box::new(service(1))),
-        Command::RenewConsole(key("web")),
-    ] {
-        assert_eq!(command.since(), 15, "{command:?}");
-    }
+fn a_job_without_a_release_keeps_its_digest() {
     let plain = serde_json::to_value(service(1)).unwrap();
     assert_eq!((plain.get("Release"), plain.get("SecretIndexes")), (None, None));
 }
@@ -354,24 +335,20 @@ fn with_worker(version: &str) -> Deploy {
 
 #[test]
 fn a_new_service_waits_for_the_migration_once_the_app_has_worked() {
-    for (created_at, history, starts_early) in
-        [(17, &[][..], true), (15, &[], true), (17, &["1"], false), (15, &["1"], false), (16, &["1"], true), (14, &["1"], true)]
-    {
-        let mut w = released_in(created_at, history);
+    for (history, starts_early) in [(&[][..], true), (&["1"], false)] {
+        let mut w = released(history);
         start(&mut w, &with_worker("2")).unwrap();
-        assert_eq!(w.state.job(&key("worker")).is_some(), starts_early, "{created_at} {history:?}");
+        assert_eq!(w.state.job(&key("worker")).is_some(), starts_early, "{history:?}");
         report(&mut w, true);
         migrate(&mut w, Failed);
-        assert_eq!((finish(&mut w), w.state.job(&key("worker")).is_some()), (Status::Failed, starts_early), "{created_at} {history:?}");
+        assert_eq!((finish(&mut w), w.state.job(&key("worker")).is_some()), (Status::Failed, starts_early), "{history:?}");
     }
 }
 
 #[test]
 fn delayed_restarts_fail_the_release_once_their_attempts_are_used_up() {
-    for (created_at, crashes, expected) in
-        [(17, 3, Status::Running), (17, 4, Status::Failed), (15, 4, Status::Failed), (16, 4, Status::Running), (14, 4, Status::Running)]
-    {
-        let mut w = released_in(created_at, &["1"]);
+    for (crashes, expected) in [(3, Status::Running), (4, Status::Failed)] {
+        let mut w = released(&["1"]);
         let policies = json!({"RestartPolicy": {"Attempts": 3, "Mode": "delay"}, "ReschedulePolicy": {"Attempts": 5, "Unlimited": false}});
         start(&mut w, &request(vec![with_group_fields(&with_new_env(&job("db", JobType::Service, 1), "2"), policies)])).unwrap();
         tick(&mut w);
@@ -382,25 +359,14 @@ fn delayed_restarts_fail_the_release_once_their_attempts_are_used_up() {
         w.run(Command::UpdateAllocs { updates: vec![update] });
         w.advance_clock(30);
         settle(&mut w);
-        assert_eq!(latest(&w).status, expected, "{created_at} {crashes}");
-    }
-}
-
-#[test]
-fn only_a_new_service_starts_beside_the_migration() {
-    let mut w = released_in(16, &["1"]);
-    for version in ["2", "3"] {
-        start(&mut w, &with_worker(version)).unwrap();
-        assert_eq!(version_of(w.state.job(&key("worker")).unwrap()), "2");
-        assert_eq!(version_of(&releases::waiting_version(&w.state, &key("web")).unwrap()), version);
-        assert_eq!(finish(&mut w), Status::Successful);
+        assert_eq!(latest(&w).status, expected, "{crashes}");
     }
 }
 
 #[test]
 fn service_that_fails_beside_the_migration_gets_one_more_try() {
     for (failures, expected) in [(1, Status::Successful), (2, Status::Failed)] {
-        let mut w = released_in(16, &["1"]);
+        let mut w = released(&[]);
         start(&mut w, &with_worker("2")).unwrap();
         for _ in 0..failures {
             w.live_allocs("worker").iter().for_each(|alloc| w.report_alloc(alloc, Running, Some(false)));

@@ -288,22 +288,6 @@ fn version_tags_are_limited() {
     }
 }
 
-#[test]
-fn rollouts_need_cluster_version_13() {
-    let mut w = World::with_nodes(1);
-    w.run(Command::SetClusterVersion { version: 12 });
-    submit(&mut w, &web_job(1, json!({})));
-    report_healthy(&mut w, 1);
-    submit(&mut w, &with_new_env(&web_job(1, json!({})), "1"));
-    assert_eq!(versions(&w), [1]);
-    let updates = [json!({"Canary": 1}), json!({"AutoRevert": true}), json!({"HealthCheck": "manual"}), json!({"Order": "auto"})];
-    for job in updates.map(|u| web_job(1, u)).into_iter().chain([with_group_fields(&service(1), json!({"DependsOn": [{"Job": "db"}]}))]) {
-        let request = floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
-        assert_eq!(Command::RegisterJob(request).since(), 13);
-    }
-    assert_eq!(Command::Rollout(Box::new(RolloutChange::DeleteEvals(Vec::new()))).since(), 13);
-}
-
 /// Applies one random event. Returns whether the event may reduce the number of running instances.
 fn apply_event(w: &mut World, kind: u8, n: usize) -> bool {
     let (live, node) = (w.live_allocs("web"), format!("n{}", n % 3 + 1));

@@ -5,7 +5,6 @@ use floe_model::{
     AllocClientStatus, Allocation, Deployment, Job, JobType, Nanos, NodeStatus,
     deployment::DeploymentStatus::{Failed, Running, Successful},
 };
-use floe_state::{Command, plan::SYSTEM_DEPLOYMENTS};
 use std::sync::Arc;
 
 fn agent_job(max_parallel: i64, version: &str) -> Job {
@@ -124,11 +123,7 @@ fn a_progress_deadline_of_zero_never_expires() {
 }
 
 #[test]
-fn there_is_no_deployment_with_max_parallel_zero_or_older_servers() {
+fn there_is_no_deployment_with_max_parallel_zero() {
     let w = updating(3, 0);
     assert_eq!((allocs_of_version(&w, 1).len(), w.state.deployments().count()), (3, 0));
-    let mut w = World::with_nodes(3);
-    w.run(Command::SetClusterVersion { version: SYSTEM_DEPLOYMENTS - 1 });
-    submit(&mut w, &agent_job(1, "0"));
-    assert_eq!((allocs_of_version(&w, 0).len(), w.state.deployments().count()), (3, 0));
 }

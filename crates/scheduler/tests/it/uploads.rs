@@ -1,13 +1,7 @@
 //! Uploads are kept while a job can run or be reverted to them, and garbage-collected afterwards.
 
-use crate::{
-    failed_updates::at_cluster_version,
-    support::{World, service},
-};
-use floe_model::{
-    AllocClientStatus, Job, Nanos,
-    upload::{UPLOADS_SINCE, Upload},
-};
+use crate::support::{World, service};
+use floe_model::{AllocClientStatus, Job, Nanos, upload::Upload};
 use floe_state::{
     Command, Outcome,
     command::Refusal,
@@ -44,7 +38,7 @@ fn kept_after(w: &mut World, hours: i64) -> Vec<usize> {
 }
 
 fn cluster() -> World {
-    let (mut w, mut node) = (at_cluster_version(0, UPLOADS_SINCE), crate::support::node(1));
+    let (mut w, mut node) = (crate::support::World::default(), crate::support::node(1));
     node.drivers.insert("nix".to_owned(), node.drivers["exec"].clone());
     w.add_node(node);
     w
@@ -55,11 +49,6 @@ fn using(n: usize) -> Job {
     job.task_groups[0].tasks[0].driver = "nix".to_owned();
     job.task_groups[0].tasks[0].config.insert("closure".to_owned(), digest(n).into());
     job
-}
-
-#[test]
-fn uploads_need_cluster_version_14() {
-    assert_eq!(Command::Uploads(Box::new(UploadChange::Collect(RETENTION))).since(), 14);
 }
 
 #[test]

@@ -100,8 +100,7 @@ fn volume_request(job: &mut Job) -> &mut VolumeRequest {
 #[test]
 fn static_volume_has_a_single_writer_from_version_15() {
     for (version, expected) in [(14, pairs(&[])), (15, pairs(&[("web.g[0]", "n1")]))] {
-        let mut w = World::default();
-        w.run(Command::SetClusterVersion { version });
+        let mut w = World::at(version, 0);
         w.add_node(with_volume(1, "data"));
         let mut job = volume_job(2, false);
         volume_request(&mut job).access_mode = "single-node-single-writer".to_owned();

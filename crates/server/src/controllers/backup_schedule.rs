@@ -12,7 +12,6 @@ use floe_control::{
 use floe_errors::Backoff;
 use floe_model::{
     Timestamp,
-    backup_policy::VOLUME_BACKUPS_SINCE,
     volume_operation::{DataOperation, VolumeRef},
 };
 use floe_state::{
@@ -29,7 +28,6 @@ impl Controller for BackupSchedule {
     const NAME: &str = "backup-schedule";
     const PERIOD: Duration = Duration::from_secs(2);
     const BACKOFF: Backoff = Backoff::new(Self::PERIOD, Self::PERIOD);
-    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DELAY: Duration = Self::PERIOD;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {

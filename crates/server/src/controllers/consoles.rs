@@ -2,7 +2,6 @@
 
 use super::{Controller, Next, Pass, Term};
 use floe_control::volumes::scratch::has_expired;
-use floe_model::release::RELEASES_SINCE;
 use floe_state::Command;
 use std::time::Duration;
 
@@ -12,7 +11,6 @@ impl Controller for Consoles {
     type Context = Term;
     const NAME: &str = "consoles";
     const PERIOD: Duration = Duration::from_secs(5);
-    const SINCE: u32 = RELEASES_SINCE;
     /// No lease could be renewed while there was no leader.
     const DELAY: Duration = Duration::from_secs(15);
 

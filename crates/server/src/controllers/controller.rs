@@ -46,8 +46,6 @@ pub(crate) trait Controller: Send + 'static {
     /// The pause after an error.
     const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
     const TOPICS: &'static [Table] = &[];
-    /// The cluster version from which it runs.
-    const SINCE: u32 = 0;
     /// The time before an instance's first pass.
     const DELAY: Duration = Duration::ZERO;
     /// A longer pass is reported as stuck. It is not cancelled.

@@ -3,7 +3,7 @@
 use super::{Controller, HOUR, Next, Pass, idle_unless};
 use crate::core::Server;
 use floe_control::databases;
-use floe_model::{AllocId, failover::FAILOVER_SINCE};
+use floe_model::AllocId;
 use floe_state::{Command, Table};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
@@ -22,7 +22,6 @@ impl Controller for Databases {
     const NAME: &str = "databases";
     const PERIOD: Duration = HOUR;
     const TOPICS: &[Table] = &[Table::Databases, Table::Jobs];
-    const SINCE: u32 = FAILOVER_SINCE;
 
     async fn pass(&mut self, server: &Server) -> Pass {
         let state = server.view();

@@ -11,7 +11,6 @@ use floe_control::{
 };
 use floe_model::{
     Timestamp,
-    backup_policy::DATABASES_SINCE,
     volume_operation::{DataOperation, OperationKind, VolumeRef},
 };
 use floe_restic::{BackupState, volume_backups};
@@ -24,7 +23,6 @@ impl Controller for DrillSchedule {
     type Context = Term;
     const NAME: &str = "drill-schedule";
     const PERIOD: Duration = Duration::from_secs(10);
-    const SINCE: u32 = DATABASES_SINCE;
     const DELAY: Duration = Self::PERIOD;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {

@@ -50,19 +50,18 @@ fn erase<X>(work: impl Fn(&X) -> BoxFuture<'_, ()> + Send + Sync + 'static) -> W
 /// When a controller runs. As a value, so that [`spawn`] is not compiled once for each controller.
 struct Terms<X> {
     name: &'static str,
-    since: u32,
     is_on_every_server: bool,
     end: Work<X>,
 }
 
 impl<X: Context> Terms<X> {
     fn of<C: Controller<Context = X>>() -> Self {
-        Self { name: C::NAME, since: C::SINCE, is_on_every_server: C::IS_ON_EVERY_SERVER, end: erase(|context| C::end(context).boxed()) }
+        Self { name: C::NAME, is_on_every_server: C::IS_ON_EVERY_SERVER, end: erase(|context| C::end(context).boxed()) }
     }
 }
 
 /// Runs `work` once in each term that this server leads, until it stops.
-fn spawn<X: Context>(context: &X, Terms { name, since, is_on_every_server, end }: Terms<X>, work: Work<X>) {
+fn spawn<X: Context>(context: &X, Terms { name, is_on_every_server, end }: Terms<X>, work: Work<X>) {
     let (context, tasks) = (context.clone(), &context.server().supervisor().tasks);
     drop(executor::spawn(tasks.track_future(async move {
         let (stop, mut leadership) = (&context.server().supervisor().stop, context.server().consensus().leadership());
@@ -72,7 +71,7 @@ fn spawn<X: Context>(context: &X, Terms { name, since, is_on_every_server, end }
             let context = if is_on_every_server { context.clone() } else { context.for_term(term) };
             let deposed = async { leadership.wait_for(|now| !is_on_every_server && (!now.is_leader || now.term != term)).await.is_ok() };
             let run = async {
-                wait_for_version(&context, since).await;
+                wait_for_version(&context).await;
                 supervise(context.server(), name, &|| work(&context)).await;
                 pending().await
             };
@@ -90,9 +89,10 @@ fn spawn<X: Context>(context: &X, Terms { name, since, is_on_every_server, end }
     })));
 }
 
-async fn wait_for_version(context: &impl Context, version: u32) {
+/// No controller sees a state from before the previous release.
+async fn wait_for_version(context: &impl Context) {
     let mut changes = context.server().consensus().subscribe(vec![Topic::Index]);
-    while context.server().consensus().view().cluster_version() < version {
+    while context.server().consensus().view().cluster_version() < floe_state::command::PREVIOUS_VERSION {
         changed(&mut changes).await;
     }
 }

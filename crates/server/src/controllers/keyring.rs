@@ -34,8 +34,7 @@ impl Controller for Maintainer {
 
     async fn pass(&mut self, server: &Server) -> Pass {
         let state = server.view();
-        let probe = Command::Keyring(Box::new(KeyringChange::Publish { id: KeyId::default() }));
-        if state.cluster_version() < probe.since() || !server.root_keys().has_attempted(&state) {
+        if !server.root_keys().has_attempted(&state) {
             return Ok(Next::Idle);
         }
         let kek_ids = keks(server).map(|keks| keks.ids()).unwrap_or_default();

@@ -49,7 +49,7 @@ impl Controller for Links {
         sync_tasks(server, env, &state, &declared, tasks);
         let is_needed = !tasks.is_empty() || state.has_unused_region_token(server.now()) || federation.port.is_held();
         let is_active = is_needed || state.federation_servers().next().is_some();
-        let should_listen = is_needed && federation.check_supported(&state).is_ok();
+        let should_listen = is_needed && federation.check_supported().is_ok();
         drop(state);
         let writes = async { sync_port(server, &**env, should_listen).await.and(prune(server).await) };
         let written = timeout(WRITE_TIMEOUT, writes).await.unwrap_or_else(|_| Err("the cluster accepts no writes".to_owned()));

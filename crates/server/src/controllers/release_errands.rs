@@ -5,7 +5,7 @@ use super::{Controller, DAY, NEVER, Next, Pass, Term};
 use crate::core::{Environment, Server, ServerError, failure::Failure, host_volumes, volume_operations::steps};
 use floe_api::rpc::{StepStatus, VolumeStep};
 use floe_control::releases::data::errand::{self, Errand};
-use floe_model::{Namespace, data_step::DATA_STEPS_SINCE, volume_operation::VolumeRef};
+use floe_model::{Namespace, volume_operation::VolumeRef};
 use floe_state::{State, Table, command::Refusal, releases::ReleaseChange};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,7 +27,6 @@ impl Controller for Errands {
     const NAME: &str = "release-errands";
     const PERIOD: Duration = NEVER;
     const TOPICS: &[Table] = &[Table::Releases];
-    const SINCE: u32 = DATA_STEPS_SINCE;
     const DEADLINE: Duration = DAY;
 
     async fn pass(&mut self, Term { server, env }: &Term) -> Pass {

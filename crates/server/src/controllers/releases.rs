@@ -6,7 +6,7 @@ use crate::core::{
     volume_operations::{backup_of, start_backup},
 };
 use floe_control::releases;
-use floe_model::release::{RELEASES_SINCE, Release};
+use floe_model::release::Release;
 use floe_state::{State, Table, command::Refusal, releases::ReleaseChange};
 use std::{future::pending, time::Duration};
 use tokio::time::Instant;
@@ -28,7 +28,6 @@ impl Controller for Releases {
     const NAME: &str = "releases";
     const PERIOD: Duration = NEVER;
     const TOPICS: &[Table] = &[Table::Releases];
-    const SINCE: u32 = RELEASES_SINCE;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {
         let (state, mut errors) = (server.view(), Vec::new());

@@ -5,7 +5,7 @@ use crate::core::volume_operations::{
     catalog::{Catalog, unreadable},
     repository::listing,
 };
-use floe_model::{Timestamp, backup_policy::VOLUME_BACKUPS_SINCE};
+use floe_model::Timestamp;
 use floe_problems::RepositoryComparison;
 use floe_restic::Repository;
 use std::time::Duration;
@@ -27,7 +27,6 @@ impl Controller for Comparison {
     type Context = Term;
     const NAME: &str = "repository-comparison";
     const PERIOD: Duration = COMPARE_PAUSE;
-    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DELAY: Duration = COMPARE_PAUSE;
     const DEADLINE: Duration = DAY;
 

@@ -12,7 +12,6 @@ use crate::core::{
 use floe_control::volumes::schedule::{DAMAGED, Maintenance, due_maintenance};
 use floe_model::{
     Timestamp,
-    backup_policy::VOLUME_BACKUPS_SINCE,
     volume_operation::{DataOperation, OperationKind, OperationPhase},
 };
 use floe_restic::{ErrorKind, Repository};
@@ -46,7 +45,6 @@ impl Controller for Maintainer {
     type Context = Term;
     const NAME: &str = "repository-maintenance";
     const PERIOD: Duration = Duration::from_secs(1);
-    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DEADLINE: Duration = DAY;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {

@@ -155,7 +155,7 @@ impl SnapshotAgent {
             let is_pruned = self.schedule.to_prune(&retained, now).is_empty();
             return Ok(if is_pruned { retained } else { target.prune(scope, now).await? });
         }
-        let backup = save(&self.server, false, Ok).await?;
+        let backup = save(&self.server, false).await?;
         let size = backup.archive.size;
         target.store(&self.schedule.name(&scope.cluster, now, backup.index), backup.archive).await?;
         self.record_saved(size);

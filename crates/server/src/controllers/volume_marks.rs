@@ -4,7 +4,7 @@ use super::{Controller, NEVER, Next, Pass, Term};
 use crate::core::volume_operations::steps;
 use floe_api::rpc::VolumeStep;
 use floe_errors::Backoff;
-use floe_model::{backup_policy::VOLUME_BACKUPS_SINCE, volume_mark::MarkAction, volume_operation::VolumeKey};
+use floe_model::{volume_mark::MarkAction, volume_operation::VolumeKey};
 use floe_state::{State, Table};
 use std::time::Duration;
 
@@ -31,7 +31,6 @@ impl Controller for Order {
     const PERIOD: Duration = NEVER;
     const BACKOFF: Backoff = Backoff::new(PAUSE.saturating_mul(5), PAUSE.saturating_mul(5));
     const TOPICS: &[Table] = &[Table::VolumeMarks];
-    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
 
     async fn pass(&mut self, Term { server, env }: &Term) -> Pass {
         let (key, view) = (&self.volume, server.view());

@@ -23,7 +23,6 @@ use floe_control::{
 use floe_errors::Backoff;
 use floe_model::{
     AllocId, HostVolume, Nanos,
-    backup_policy::VOLUME_BACKUPS_SINCE,
     disconnect::group_of,
     stage::TEMPORARY_BACKUPS_KEY,
     volume_operation::{DataOperation, OperationKind, OperationPhase},
@@ -61,7 +60,6 @@ impl Controller for Driver {
     const PERIOD: Duration = NEVER;
     const BACKOFF: Backoff = Backoff::new(PAUSE, PAUSE);
     const TOPICS: &[Table] = &[Table::DataOperations];
-    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DEADLINE: Duration = DAY;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {

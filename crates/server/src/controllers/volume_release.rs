@@ -2,7 +2,7 @@
 
 use super::{Controller, DAY, Pass, Term, idle_unless, volume_sizes::measure};
 use crate::core::volume_operations::propose;
-use floe_model::{backup_policy::VOLUME_BACKUPS_SINCE, volume_operation::HoldReason};
+use floe_model::volume_operation::HoldReason;
 use floe_state::volume_operations::DataChange;
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ impl Controller for Release {
     type Context = Term;
     const NAME: &str = "volume-release";
     const PERIOD: Duration = RELEASE_TICK;
-    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DELAY: Duration = RELEASE_TICK;
     const DEADLINE: Duration = DAY;
 

@@ -8,7 +8,6 @@ use crate::core::{
 use floe_api::rpc::VolumeStep;
 use floe_model::{
     Nanos,
-    backup_policy::VOLUME_BACKUPS_SINCE,
     volume_operation::{VolumeKey, VolumeKind, VolumeRef},
 };
 use floe_state::{State, known_volumes::KnownVolume, volume_operations::DataChange};
@@ -35,7 +34,6 @@ impl Controller for Sizes {
     type Context = Term;
     const NAME: &str = "volume-sizes";
     const PERIOD: Duration = TICK;
-    const SINCE: u32 = VOLUME_BACKUPS_SINCE;
     const DELAY: Duration = TICK;
     const DEADLINE: Duration = DAY;
 

@@ -106,6 +106,11 @@ impl Server {
         is_at_risk.then(|| self.trust_warning(state)).into_iter().collect()
     }
 
+    /// The warning of a cluster from before version 14 that has not set `server.ingress_nodes`.
+    pub(crate) fn warning_of_trusted_clients(&self, state: &State) -> Option<String> {
+        (self.join_handler().is_some() && self.ingress_names(state).is_none()).then(|| self.trust_warning(state))
+    }
+
     fn trust_warning(&self, state: &State) -> String {
         let clients = state.nodes().filter(|node| node.attributes.contains_key(INGRESS_PORT) && !self.is_server_node(node));
         let names: Vec<&str> = clients.map(|node| node.name.as_str()).collect();

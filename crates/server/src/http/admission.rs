@@ -1,6 +1,6 @@
 //! Gathers the inputs of `floe-admission` for a request, and turns its rejections into responses.
 
-use super::{Ctx, reply::Failure, upgrade, volumes};
+use super::{Ctx, reply::Failure, volumes};
 use axum::http::StatusCode;
 use floe_admission::{Cluster, Operation, Rejection, Request, VariableAccess};
 use floe_model::{Job, Variable, acl::Capability, ids::DEFAULT_NAMESPACE, variable};
@@ -25,13 +25,9 @@ impl Ctx {
     ) -> Result<Vec<String>, Failure> {
         // Only a caller who can run the job could also learn its variables' keys from a task.
         let sees_keys = operation != Operation::Plan || job.as_deref().is_some_and(|job| self.may_submit(job));
-        let upgraded = job.as_deref().and_then(|job| upgrade::state_on_demand(self, state, job));
-        let admitted = self.with_cluster(upgraded.as_ref().unwrap_or(state), sees_keys, |cluster| {
+        let admitted = self.with_cluster(state, sees_keys, |cluster| {
             floe_admission::admit(Request { operation, job, unknown_fields, cluster: Some(cluster) })
         })?;
-        if admitted.is_ok() && upgraded.is_some() && operation != Operation::Plan {
-            return Err(upgrade::not_final("the job"));
-        }
         admitted.map_err(|rejection| match rejection {
             Rejection::Closed => Failure::text(StatusCode::FORBIDDEN, rejection.to_string()),
             _ => Failure::bad(rejection),
@@ -46,7 +42,6 @@ impl Ctx {
             job.namespace = requested.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
         }
         let may_submit = self.may_submit(job);
-        let state = upgrade::state_on_demand(self, &state, job).unwrap_or(state);
         self.with_cluster(&state, may_submit, |cluster| floe_admission::validate_with(job, unknown_fields, may_submit.then_some(cluster)))
     }
 

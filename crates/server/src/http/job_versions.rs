@@ -43,7 +43,7 @@ pub(super) async fn revert(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     refuse_to_start_dependents(&state, &job)?;
     // A stable version has had its migrations, so it does not wait for those of later versions.
     let awaited: Vec<_> = state.migrations_of(&job).map(|migration| migration.id.clone()).collect();
-    if job.stable && !awaited.is_empty() && state.cluster_version() >= floe_model::release::RELEASES_SINCE {
+    if job.stable && !awaited.is_empty() {
         job.release.get_or_insert_default().awaited = awaited;
     }
     // Version numbers and stable versions may differ between regions, so each region is reverted on its own.

@@ -8,7 +8,7 @@ use crate::core::keyring::{self, KeyringError, NO_KEK};
 use floe_api::types::{KeyringRotateResponse, RootKeyMeta};
 use floe_model::{
     Nanos, Timestamp,
-    keyring::{KeyId, SIGNING_ALGORITHMS_SINCE, SigningAlgorithm},
+    keyring::{KeyId, SigningAlgorithm},
 };
 use floe_state::{
     Command, State, Topic,
@@ -57,7 +57,7 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     // Catch up first, so that this server's view of the active key is current.
     let read_failed = |e: floe_consensus::ReadError| Failure::internal(e);
     server.consensus().linearizable().await.map_err(read_failed)?;
-    let chosen = signing_algorithm(ctx, server.view().cluster_version())?;
+    let chosen = signing_algorithm(ctx)?;
     if activation == Activation::Full {
         // Delete prepublished keys: they are as exposed as the keys that a full rotation retires, and would become active later.
         let is_prepublished = |key: &&std::sync::Arc<WrappedKey>| matches!(key.state, KeyState::Prepublished { .. });
@@ -72,12 +72,9 @@ pub(super) async fn rotate(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::written(&KeyringRotateResponse { key: key_meta(&state, key, None) }, index)
 }
 
-fn signing_algorithm(ctx: &Ctx, cluster_version: u32) -> Result<Option<SigningAlgorithm>, Failure> {
+fn signing_algorithm(ctx: &Ctx) -> Result<Option<SigningAlgorithm>, Failure> {
     let Some(name) = ctx.query.get("signing_algorithm").filter(|name| !name.is_empty()) else { return Ok(None) };
     let algorithm = name.parse::<SigningAlgorithm>().map_err(|error| Failure::bad(format!("signing_algorithm: {error}")))?;
-    if cluster_version < SIGNING_ALGORITHMS_SINCE {
-        return Err(Failure::bad(format!("signing_algorithm needs cluster version {SIGNING_ALGORITHMS_SINCE}: upgrade all servers first")));
-    }
     Ok(Some(algorithm))
 }
 

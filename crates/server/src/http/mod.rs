@@ -357,11 +357,6 @@ async fn respond(mut ctx: Ctx, route: Route, mut grant: Grant, nulls: Nulls) -> 
                 continue;
             }
         };
-        if let Err(failure) = &reply
-            && Box::pin(upgrade::finalize_on_demand(&ctx, failure)).await?
-        {
-            continue;
-        }
         if !is_read {
             return Ok(reply?.into_response(format));
         }

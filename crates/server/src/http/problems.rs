@@ -2,7 +2,7 @@
 
 use super::{
     Ctx,
-    page::{Key, Order, Row, run_blocking},
+    page::{Key, Order, Row},
     reply::{Failure, Reply},
     viewer::{Guard, READ_JOB, Viewer},
 };
@@ -11,11 +11,9 @@ use floe_api::problems::{SilenceRequest, UpdateReport};
 use floe_model::{
     JobKey, Nanos, Timestamp,
     acl::{Area, Capability, Level},
-    behaviour::Behaviour,
-    problem::{PROBLEMS_SINCE, Problem, Silence},
-    traffic::TRAFFIC_SINCE,
+    problem::{Problem, Silence},
 };
-use floe_problems::{Finding, Kind, Observations, find};
+use floe_problems::{Finding, Kind, find};
 use floe_state::{Command, Outcome, State, Table, Topic, problems::ProblemChange};
 use std::sync::Arc;
 
@@ -36,16 +34,10 @@ impl Row for Arc<Silence> {
     }
 }
 
-/// The open problems. Until all servers can store them, each request runs the checks that need only the state.
+/// The open problems.
 pub(super) fn open_problems(ctx: &Ctx, state: &State) -> Result<Vec<Arc<Problem>>, Failure> {
     let server = ctx.server()?;
     let mut problems: Vec<_> = state.problems().filter(|problem| problem.is_open()).cloned().collect();
-    if state.cluster_version() < PROBLEMS_SINCE {
-        let found = run_blocking(|| {
-            find::in_jobs(state, server.now()).into_iter().chain(find::in_cluster(state, &Observations::default(), server.now()))
-        });
-        problems.extend(found.map(|finding| Arc::new(Problem { start_time: server.now(), ..finding.problem })));
-    }
     if server.consensus().leadership().borrow().leader.is_none() {
         problems.push(Arc::new(find::no_leader(server.now().plus(Nanos(-Nanos::from_std(server.consensus().last_contact()).0)))));
     }
@@ -84,9 +76,6 @@ fn selector(ctx: &Ctx) -> Result<impl Fn(&Problem) -> bool, Failure> {
 
 pub(super) async fn history(ctx: &Ctx) -> Result<Reply, Failure> {
     let (is_selected, state, now) = (selector(ctx)?, ctx.current_state().await?, ctx.server()?.now());
-    if (1..TRAFFIC_SINCE).contains(&state.cluster_version()) && ctx.server()?.consensus().common_version() < TRAFFIC_SINCE {
-        return Err(Failure::bad(format!("ended problems are kept from cluster version {TRAFFIC_SINCE}; upgrade all servers first")));
-    }
     let (since, open) = (super::history::time_parameter(ctx, "since", now)?, open_problems(ctx, &state)?);
     let recovering = state.problems().filter(|problem| !problem.is_open());
     let all = state.ended_problems().chain(recovering.chain(&open).map(|problem| &**problem));
@@ -97,9 +86,7 @@ pub(super) async fn history(ctx: &Ctx) -> Result<Reply, Failure> {
 
 pub(super) async fn list(ctx: &Ctx) -> Result<Reply, Failure> {
     let selects = selector(ctx)?;
-    let omits_advice = ctx.query.flag("faults").map_err(Failure::bad)? && ctx.server()?.view().keeps_old(Behaviour::Advice);
-    let is_advice = |problem: &Problem| floe_api::problems::ADVISORY_KINDS.contains(&problem.kind.as_str());
-    let is_selected = |problem: &Arc<Problem>| selects(problem) && !(omits_advice && is_advice(problem));
+    let is_selected = |problem: &Arc<Problem>| selects(problem);
     let (of_leader, now) =
         (if ctx.query.get("job").is_none_or(str::is_empty) { Box::pin(leader_faults(ctx)).await } else { None }, ctx.server()?.now());
     let rows =

@@ -4,15 +4,10 @@ use super::{Ctx, reply::Failure};
 use crate::core::failure::REQUEST_ID_SEPARATOR;
 use axum::extract::Request;
 use floe_api::{Query, Route};
-use floe_model::behaviour::Behaviour;
 use floe_state::{
     Command, Digest, State,
     requests::{MAX_REQUEST_ID_BYTES, RequestId},
 };
-
-/// The cluster version from which a token is stored with its namespace. Before that version, a retry may reach an older server that does
-/// not add the namespace.
-const SCOPED_TOKENS_SINCE: u32 = Behaviour::ScopedIdempotency.since();
 
 /// Reads the token from the query, or from the `Idempotency-Key` header, whose RFC draft puts it in quotes.
 pub(super) fn token(query: &Query, request: &Request) -> Option<String> {
@@ -38,7 +33,7 @@ pub(super) fn build(id: String, route: &Route, request_line: &str, body: &[u8]) 
 fn scoped(request: &RequestId, namespace: &str, state: &State) -> RequestId {
     // Keep an ID that is already stored without a namespace: the first attempt may predate the cluster's upgrade.
     let is_stored_unscoped = state.request(&request.id).is_some_and(|known| known.request == *request);
-    if is_stored_unscoped || (1..SCOPED_TOKENS_SINCE).contains(&state.cluster_version()) {
+    if is_stored_unscoped {
         return request.clone();
     }
     RequestId { id: format!("{namespace}{REQUEST_ID_SEPARATOR}{}", request.id), digest: request.digest }
@@ -69,14 +64,11 @@ mod tests {
     use floe_state::{Entry, Stamp};
 
     #[test]
-    fn tokens_are_scoped_from_version_14_and_a_retry_survives_the_upgrade() {
+    fn a_token_is_scoped_unless_it_is_stored_without_a_namespace() {
         let mut state = State::default();
         let apply = |state: &mut State, command| state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
         let request = |content: &str| RequestId { id: "deploy-42".to_owned(), digest: Digest::of_bytes(content.as_bytes()) };
-        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS_SINCE - 1 });
-        assert_eq!(scoped(&request("a"), "alpha", &state), request("a"));
         apply(&mut state, Command::Once { request: request("a"), command: Box::new(Command::UpdateEvals { evals: Vec::new() }) });
-        apply(&mut state, Command::SetClusterVersion { version: SCOPED_TOKENS_SINCE });
         assert_eq!(scoped(&request("a"), "alpha", &state), request("a"));
         assert_eq!(scoped(&request("b"), "beta", &state).id, "beta\0deploy-42");
     }

@@ -16,7 +16,7 @@ use axum::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use floe_api::{DIGEST_HEADER, recovery::RecoveryRequest, snapshot_status::SnapshotTargetStatus, types::SnapshotRestoreResponse};
 use floe_s3::Content;
-use floe_state::{State, archive::Spooled};
+use floe_state::State;
 use std::{io::Read, time::Duration};
 
 const CHUNK_BYTES: usize = 1 << 20;
@@ -42,7 +42,7 @@ pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
 /// Returns the state as an archive: with every acknowledged write, or from this server's local state if the query has `stale`.
 pub(super) async fn save(ctx: &Ctx) -> Result<Reply, Failure> {
     let is_stale = ctx.query.flag("stale").map_err(Failure::bad)?;
-    let Backup { archive, index } = backup::save(ctx.server()?, is_stale, Spooled::wrap).await.map_err(save_failure)?;
+    let Backup { archive, index } = backup::save(ctx.server()?, is_stale).await.map_err(save_failure)?;
     let Content { size, sha256, mut reader } = archive;
     let chunks = std::iter::from_fn(move || {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);

@@ -1,4 +1,4 @@
-//! Finalizes an upgrade, by request or because a released feature needs it.
+//! The state of an upgrade, and the request that finalizes it.
 
 use super::{
     Ctx,
@@ -6,17 +6,9 @@ use super::{
 };
 use crate::core::ServerConfig;
 use axum::http::StatusCode;
-use floe_api::{
-    Reason,
-    upgrade::{JoiningVolume, OldBehaviour, UpgradeStatus},
-};
-use floe_model::{
-    DATA_SAFETY_SINCE, Job, Node,
-    behaviour::{Behaviour, Scope},
-    container::compose::has_compose_settings,
-    node::REVISION_ATTRIBUTE,
-};
-use floe_state::{Command, Entry, Stamp, State};
+use floe_api::upgrade::{JoiningVolume, UpgradeStatus};
+use floe_model::{DATA_SAFETY_SINCE, Node, node::REVISION_ATTRIBUTE};
+use floe_state::State;
 
 pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
     Reply::plain(&read_status(ctx).await?)
@@ -48,7 +40,7 @@ async fn read_status(ctx: &Ctx) -> Result<UpgradeStatus, Failure> {
     let nodes = state.nodes().filter(|node| !state.is_agent_revoked(node.id.as_str()));
     status.outdated_clients = nodes.filter(|node| is_behind(node, config)).map(|node| node.name.clone()).collect();
     status.outdated_clients.sort();
-    status.old_behaviours = Behaviour::ALL.iter().filter_map(|behaviour| in_force(&state, *behaviour)).collect();
+    status.warnings.extend(ctx.server()?.warning_of_trusted_clients(&state));
     if cluster_version < DATA_SAFETY_SINCE && ctx.server()?.backups().repository().is_some() {
         status.joining_volumes = joining_volumes(ctx, &state);
     }
@@ -78,48 +70,6 @@ fn is_behind(node: &Node, server: &ServerConfig) -> bool {
     // With `client.reported_version`, a node of this very build states an earlier version.
     let is_same_build = node.attributes.get(REVISION_ATTRIBUTE).is_some_and(|revision| revision == server.revision);
     !is_same_build && numbers(node.attributes.get("nomad.version").map_or("", String::as_str)) < numbers(server.version)
-}
-
-fn in_force(state: &State, behaviour: Behaviour) -> Option<OldBehaviour> {
-    let mut old = OldBehaviour::from(behaviour);
-    if behaviour.scope() == Scope::Job {
-        old.jobs = state.jobs().filter(|job| !job.stop && job.parent_id.is_empty() && state.job_keeps_old(job, behaviour)).count();
-    }
-    (old.jobs > 0 || state.keeps_old(behaviour)).then_some(old)
-}
-
-/// Raises the cluster version if a request failed for the lack of one that is given on demand. Returns whether to repeat the request.
-pub(super) async fn finalize_on_demand(ctx: &Ctx, failure: &Failure) -> Result<bool, Failure> {
-    if failure.reason() != Some(Reason::AheadOfCluster) {
-        return Ok(false);
-    }
-    let Some(server) = &ctx.agent.server else { return Ok(false) };
-    let Some(version) = server.consensus().on_demand_version() else { return Ok(false) };
-    server.consensus().finalize_upgrade(version).await.map_err(Failure::internal)?;
-    Ok(true)
-}
-
-/// A copy of the state at the version that the job would get on demand; `None` if it needs or gets none.
-pub(super) fn state_on_demand(ctx: &Ctx, state: &State, job: &Job) -> Option<State> {
-    if !job.uses_traffic_features() && !job.task_groups.iter().flat_map(|group| &group.tasks).any(has_compose_settings) {
-        return None;
-    }
-    raised_state(ctx, state)
-}
-
-/// A copy of the state at the version that is given on demand; `None` if there is none.
-pub(super) fn raised_state(ctx: &Ctx, state: &State) -> Option<State> {
-    let consensus = ctx.agent.server.as_ref()?.consensus();
-    let command = Command::SetClusterVersion { version: consensus.on_demand_version()? };
-    let mut state = state.clone();
-    state.apply(state.log_index() + 1, &Entry { stamp: Stamp { now: consensus.now(), seed: consensus.random() }, command });
-    Some(state)
-}
-
-/// The refusal of a feature that the cluster version lacks.
-pub(super) fn not_final(feature: &str) -> Failure {
-    let advice = "upgrade all servers, and then run floe operator upgrade finalize";
-    Failure::bad(format!("{feature} needs a higher cluster version: {advice}")).with_reason(Some(Reason::AheadOfCluster))
 }
 
 #[cfg(test)]

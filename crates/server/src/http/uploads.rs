@@ -11,7 +11,7 @@ use floe_model::{
     Namespace,
     acl::Capability,
     stage::STAGE_KEY,
-    upload::{Blob, MAX_UPLOAD_BYTES, UPLOADS_SINCE, Upload, UploadKind},
+    upload::{Blob, MAX_UPLOAD_BYTES, Upload, UploadKind},
 };
 use floe_state::{Command, State, Table, uploads::UploadChange};
 use std::{collections::BTreeMap, io::Read, sync::Arc};
@@ -57,9 +57,6 @@ pub(super) async fn architectures(ctx: &Ctx) -> Result<Reply, Failure> {
 fn destination(ctx: &Ctx, state: &State) -> Result<Namespace, Failure> {
     let namespace = ctx.query.namespace();
     ctx.check_namespace(&namespace)?;
-    if state.cluster_version() < UPLOADS_SINCE {
-        return Err(Failure::bad("not supported yet: uploads, until all servers are upgraded"));
-    }
     state.namespace(&namespace).ok_or_else(|| Failure::bad(format!("namespace {:?} does not exist", namespace.as_str())))?;
     Ok(namespace)
 }

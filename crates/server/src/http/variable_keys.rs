@@ -126,13 +126,9 @@ async fn try_edit(ctx: &Ctx, key: &VariableKey, edit: &VariableEdit) -> Result<O
     super::image_files::check_replacement(ctx, &state, replaced, &[], "the rollout of the new value would lose files").await?;
     let check_index = Some(state.variable(key).map_or(0, |row| row.modify_index));
     let change = Box::new(VariableChange::Put { key: key.clone(), items: encrypt(server, key, &new).await?, check_index });
-    let mut keys = Vec::new();
-    if state.cluster_version() >= floe_model::traffic::ALARMS_SINCE {
-        // A problem would advise setting the earlier value of these keys again, and a new key had none.
-        keys.extend(
-            changed.iter().filter(|key| old.contains_key(*key) && readers.iter().any(|reader| reader.keys().contains(key))).cloned(),
-        );
-    }
+    // A problem would advise setting the earlier value of these keys again, and a new key had none.
+    let keys =
+        changed.iter().filter(|key| old.contains_key(*key) && readers.iter().any(|reader| reader.keys().contains(key))).cloned().collect();
     let (index, outcome) = match server.propose(Command::ChangeSecret { change, readers: rolled, keys }).await {
         Err(ServerError::Refused(Refusal::Variable(VariableRefusal::Conflict { .. }))) => return Ok(None),
         written => written?,

@@ -14,23 +14,20 @@ use crate::core::{
 };
 use axum::{body::Bytes, extract::State as Shared, http::StatusCode, response::Response};
 use floe_api::rpc::{Enroll, Standing};
-use floe_model::{Timestamp, behaviour::Behaviour};
+use floe_model::Timestamp;
 use floe_pki::{AgentId, HostSecret, Role, TokenHash};
 use floe_state::{Command, State, command::Refusal, digest::Digest, requests::RequestId, tokens::JoinRole};
 use sha2::{Digest as _, Sha256};
-
-/// From this cluster version on, the token of a host secret is valid only for its host's name. Older servers would not find such a token.
-const NAMED_TOKENS_SINCE: u32 = Behaviour::NamedJoinTokens.since();
 
 /// The storage hash of a token that is bound to a host name.
 pub(super) fn named_hash(hash: &str, name: &str) -> String {
     hex(TokenHash(Sha256::digest(format!("{hash}/{name}")).into()))
 }
 
-/// The hash under which a host's token is stored. A token from before [`NAMED_TOKENS_SINCE`] keeps its hash, and stays bound to the machine that
+/// The hash under which a host's token is stored. A token from before cluster version 14 keeps its hash, and stays bound to the machine that
 /// used it.
 fn stored_hash(state: &State, hash: String, name: &str) -> String {
-    if state.cluster_version() < NAMED_TOKENS_SINCE || state.join_token(&hash).is_some() { hash } else { named_hash(&hash, name) }
+    if state.join_token(&hash).is_some() { hash } else { named_hash(&hash, name) }
 }
 
 pub(super) async fn enroll(Shared(ctx): Shared<RpcCtx>, body: Bytes) -> Result<Response, Failure> {
@@ -96,13 +93,10 @@ mod tests {
     use floe_state::{Entry, Stamp};
 
     #[test]
-    fn a_token_is_bound_to_its_name_from_version_14_unless_it_is_already_stored() {
+    fn a_token_is_bound_to_its_name_unless_it_is_already_stored() {
         let mut state = State::default();
         let apply = |state: &mut State, command| state.apply(state.index() + 1, &Entry { stamp: Stamp::default(), command });
-        apply(&mut state, Command::SetClusterVersion { version: NAMED_TOKENS_SINCE - 1 });
-        assert_eq!(stored_hash(&state, "old".to_owned(), "web"), "old");
         apply(&mut state, Command::CreateJoinToken { hash: "old".to_owned(), role: JoinRole::Client, expires: Timestamp(i64::MAX) });
-        apply(&mut state, Command::SetClusterVersion { version: NAMED_TOKENS_SINCE });
         assert_eq!(stored_hash(&state, "old".to_owned(), "web"), "old");
         assert_eq!(stored_hash(&state, "new".to_owned(), "web"), named_hash("new", "web"));
         assert_ne!(named_hash("new", "web"), named_hash("new", "edge"));

@@ -18,7 +18,6 @@ use axum::{
 use floe_api::rpc::{IngressCertificate, IngressState, SyncIngress};
 use floe_model::{
     NodeId, NodeStatus, StringMap, Variable,
-    behaviour::Behaviour,
     service::ingress::{INGRESS_PORT, INGRESS_PROBLEM, certificate_key, claimed_hostnames, is_hostname},
 };
 use floe_rpc::Caller;
@@ -41,8 +40,7 @@ pub(super) async fn sync(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extensi
         return Ok(encode(&IngressState { problem, ..IngressState::default() })?.into_response());
     }
     let (issuer, issuer_address) = issuer(server, &view).unwrap_or_default();
-    let logs_requests = !view.keeps_old(Behaviour::RequestLog);
-    let mut state = IngressState { issuer, issuer_address, logs_requests, ..IngressState::default() };
+    let mut state = IngressState { issuer, issuer_address, logs_requests: true, ..IngressState::default() };
     for certificate in obtained {
         if let Err(problem) = store(server, certificate).await {
             state.problem = problem;

@@ -79,7 +79,7 @@ async fn only_the_oldest_client_with_a_listed_name_gets_certificates() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgraded_cluster_trusts_its_clients_until_the_list_is_set() {
     let (directory, key) = (tempfile::tempdir().unwrap(), Keypair::generate());
-    let (server, app) = start(directory.path(), &key, 13).await;
+    let (server, _, app) = start_server_at_version(directory.path(), &key, 13).await;
     server.stop().await;
     drop((server, app));
     let (server, app) = start(directory.path(), &key, floe_state::command::CLUSTER_VERSION).await;

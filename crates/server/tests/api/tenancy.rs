@@ -17,9 +17,8 @@ async fn call(world: &World, token: &str, line: &str, body: Value) -> TestRespon
 }
 
 #[tokio::test]
-async fn dispatch_checks_its_arguments_and_avoids_older_clients() {
+async fn dispatch_checks_its_arguments() {
     let world = World::new().await;
-    world.add_node("old").await;
     world.put("/v1/jobs", &job_with("ParameterizedJob", json!({ "Payload": "required", "MetaRequired": ["a"] }))).await.ok();
     let sized = |bytes| json!({ "Payload": JobDispatchRequest::with_payload(&vec![0; bytes]).payload, "Meta": { "a": "1" } });
     for (body, cause) in [
@@ -38,8 +37,6 @@ async fn dispatch_checks_its_arguments_and_avoids_older_clients() {
     let first = world.put(path, &sized(16_384)).await.ok();
     assert_eq!(world.put(path, &sized(1)).await.ok()["DispatchedJobID"], first["DispatchedJobID"]);
     assert_eq!(world.get("/v1/job/j/summary").await.ok()["Children"]["Pending"], 1);
-    let eval = world.wait(&format!("/v1/evaluation/{}", first["EvalID"].as_str().unwrap()), |e| e["Status"] == "complete").await;
-    assert!(eval["FailedTGAllocs"].to_string().contains("needs a newer floe"), "{eval}");
     world.delete("/v1/job/j").await.ok();
     world.put(path, &sized(1)).await.fails_with(400, "stopped");
     world.stop().await;

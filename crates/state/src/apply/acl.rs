@@ -1,6 +1,7 @@
 //! Applies changes to ACL policies and tokens.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     acl::{AclChange, AclRefusal, MAX_POLICIES, MAX_TOKENS},
     command::{Outcome, Refusal},
@@ -64,7 +65,7 @@ impl Writer<'_> {
     }
 
     fn check_token_policies(&self, token: &Token) -> Result<(), AclRefusal> {
-        if self.state.cluster_version() >= crate::acl::DANGLING_POLICIES {
+        if self.state.cluster_version() >= versions::DANGLING_POLICIES {
             return Ok(());
         }
         let missing = token.policies.iter().find(|name| self.state.policy(name).is_none());

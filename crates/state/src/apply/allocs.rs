@@ -1,10 +1,8 @@
 //! Applies client allocation updates and user-requested stops.
 
 use super::writer::Writer;
-use crate::{
-    command::{AllocUpdate, Outcome, Refusal},
-    restore::RESTORED_ALLOC_EVALS,
-};
+use crate::command::{AllocUpdate, Outcome, Refusal};
+use crate::versions;
 use floe_model::{AllocClientStatus, AllocId, Allocation, EvalTrigger, alloc::AllocDeploymentStatus};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +22,7 @@ impl Writer<'_> {
             }
             let mut alloc = self.merge_update(&old, update);
             let key = alloc.job_key();
-            if old.client_status == AllocClientStatus::Unknown && self.state.cluster_version() >= crate::disconnect::DISCONNECTS {
+            if old.client_status == AllocClientStatus::Unknown && self.state.cluster_version() >= versions::DISCONNECTS {
                 if self.state.is_unreachable(&old.node_id) {
                     // Ignore the update: the client sends it again after its node has re-registered.
                     continue;
@@ -60,7 +58,7 @@ impl Writer<'_> {
     /// was taken. The report may arrive after a later plan has updated the allocation in place.
     fn ended_after_backup(&self, old: &Allocation, new: &Allocation) -> bool {
         let is_service = new.job.as_ref().is_some_and(|j| !j.job_type.is_batch());
-        let index = if self.state.cluster_version() >= RESTORED_ALLOC_EVALS { old.create_index } else { old.modify_index };
+        let index = if self.state.cluster_version() >= versions::RESTORED_ALLOC_EVALS { old.create_index } else { old.modify_index };
         is_service && new.client_status.is_terminal() && index < self.state.restored().index
     }
 
@@ -74,7 +72,7 @@ impl Writer<'_> {
     /// Whether a batch allocation was interrupted or timed out. Both need an evaluation: interrupted work is placed again, and a timeout
     /// ends the groups that depend on the work.
     fn is_unsuccessful_batch(&self, alloc: &Allocation) -> bool {
-        self.state.cluster_version() >= crate::rollout::CURRENT_OUTCOMES
+        self.state.cluster_version() >= versions::CURRENT_OUTCOMES
             && alloc.batch_outcome().is_some_and(|outcome| outcome != floe_model::alloc::BatchOutcome::Succeeded)
     }
 
@@ -83,7 +81,7 @@ impl Writer<'_> {
         alloc.client_status = update.client_status;
         alloc.client_description.clone_from(&update.client_description);
         alloc.task_states.clone_from(&update.task_states);
-        if self.state.cluster_version() >= super::services::DYNAMIC_SERVICES {
+        if self.state.cluster_version() >= versions::DYNAMIC_SERVICES {
             alloc.service_values.clone_from(&update.service_values);
             alloc.checks = if update.client_status.is_terminal() { BTreeMap::new() } else { update.checks.clone() };
         }

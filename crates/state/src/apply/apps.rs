@@ -1,6 +1,7 @@
 //! Writes apps.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     apps::{App, AppChange},
     command::{Outcome, Refusal},
@@ -8,7 +9,6 @@ use crate::{
 };
 use floe_model::{
     Job, Namespace,
-    app::APPS_SINCE,
     release::Release,
     stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
     tenancy::NamespaceSpec,
@@ -60,7 +60,7 @@ impl Writer<'_> {
     }
 
     pub(super) fn record_app_data(&mut self, release: &Release, job: &Job) {
-        if self.state.cluster_version() >= APPS_SINCE {
+        if self.state.cluster_version() >= versions::APPS_SINCE {
             let mut app = self.state.app_or_new(&release.namespace, &release.app);
             app.record_data(job, release.number);
             self.put(app);

@@ -1,10 +1,8 @@
 //! Tracks deployment health and completion.
 
-use super::writer::{COALESCED_EVALS, Writer};
-use crate::{
-    command::{Outcome, Refusal},
-    plan::SYSTEM_DEPLOYMENTS,
-};
+use super::writer::Writer;
+use crate::command::{Outcome, Refusal};
+use crate::versions;
 use floe_model::{
     Allocation, Deployment, DeploymentId, EvalTrigger, JobKey, JobType,
     deployment::{AWAITS_REQUESTS, DeploymentStatus},
@@ -20,7 +18,7 @@ impl Writer<'_> {
     pub(super) fn update_deployment_health(&mut self, old: Option<&Allocation>, new: &Allocation) {
         // The allocation's previous deployment needs no update: it has finished or was superseded by a job update.
         let old = old.filter(|o| o.deployment_id == new.deployment_id);
-        let skips_unknown = self.state.cluster_version() >= crate::disconnect::DISCONNECTS;
+        let skips_unknown = self.state.cluster_version() >= versions::DISCONNECTS;
         let count =
             |a: &Allocation| if skips_unknown && a.client_status == floe_model::AllocClientStatus::Unknown { 0 } else { healthy_count(a) };
         let healthy = count(new) - old.map_or(0, count);
@@ -38,7 +36,7 @@ impl Writer<'_> {
             group.require_progress_by = group.require_progress_by.max(since.plus(group.progress_deadline));
         }
         let (id, key) = (deployment.id.clone(), deployment.job_key());
-        let has_nothing_to_place = self.state.cluster_version() >= COALESCED_EVALS && is_first_and_placed(&deployment, new);
+        let has_nothing_to_place = self.state.cluster_version() >= versions::COALESCED_EVALS && is_first_and_placed(&deployment, new);
         if self.put_deployment_progress(deployment) || !health_changed {
             return;
         }
@@ -50,7 +48,8 @@ impl Writer<'_> {
     /// Creates a plan's deployment. If it already exists, only the desired counts are updated, because its health counts may be newer than
     /// the plan.
     pub(super) fn put_planned_deployment(&mut self, planned: &Deployment) {
-        let Some(current) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= SYSTEM_DEPLOYMENTS) else {
+        let Some(current) = self.state.deployment(&planned.id).filter(|_| self.state.cluster_version() >= versions::SYSTEM_DEPLOYMENTS)
+        else {
             return self.put_deployment(Deployment { create_index: 0, ..planned.clone() });
         };
         if !current.is_active() {

@@ -2,9 +2,10 @@
 //! clients never see only part of them.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::{NodeStatusUpdate, Outcome, Refusal},
-    disconnect::{DISCONNECTS, downtime},
+    disconnect::downtime,
     plan::Plan,
 };
 use floe_model::{
@@ -29,7 +30,7 @@ impl Writer<'_> {
     /// `mark_unknown` allocations that it no longer keeps become lost. Returns the evaluations for the lost ones. The scheduler handles all
     /// other allocations.
     pub(super) fn disconnect_allocs(&mut self, id: &NodeId, status: NodeStatus) -> Vec<EvalId> {
-        if self.state.cluster_version() < DISCONNECTS {
+        if self.state.cluster_version() < versions::DISCONNECTS {
             return Vec::new();
         }
         let downtime = if status == NodeStatus::Disconnected { Nanos::ZERO } else { Nanos::MAX };
@@ -70,7 +71,7 @@ impl Writer<'_> {
     /// Whether an allocation that is about to be marked lost may be adopted (keep running) if its node reconnects. This requires that the
     /// unreachable node is the only reason to stop it.
     pub(super) fn is_adoption_candidate(&self, alloc: &Allocation) -> bool {
-        self.state.cluster_version() >= DISCONNECTS
+        self.state.cluster_version() >= versions::DISCONNECTS
             && !alloc.is_terminal()
             && self.state.is_unreachable(&alloc.node_id)
             && self.state.job(&alloc.job_key()).is_some_and(|job| !job.stop)

@@ -1,9 +1,10 @@
 //! Applies node eligibility changes and drains.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::{Outcome, Refusal},
-    drain::{DrainChange, DrainRefusal, ELIGIBLE_AFTER_KEY, ELIGIBLE_AFTER_SINCE, has_migration_eval},
+    drain::{DrainChange, DrainRefusal, ELIGIBLE_AFTER_KEY, has_migration_eval},
 };
 use floe_model::{
     AllocId, EvalId, EvalTrigger, Job, JobKey, Nanos, Node, NodeId, StringMap, Timestamp,
@@ -36,7 +37,7 @@ impl Writer<'_> {
         if node.drain && eligible {
             return Err(DrainRefusal::Draining(id.clone()).into());
         }
-        if self.state.cluster_version() >= ELIGIBLE_AFTER_SINCE
+        if self.state.cluster_version() >= versions::ELIGIBLE_AFTER_SINCE
             && let Some(drain) = &mut node.last_drain
             && drain.meta.remove(ELIGIBLE_AFTER_KEY).is_some()
         {

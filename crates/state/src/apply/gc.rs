@@ -1,10 +1,10 @@
 //! Garbage collection. Objects that are not terminal when the entry is applied are kept, even if the command lists them.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     Change,
     command::{Outcome, Refusal},
-    retained::RETAINED_ALLOCS,
 };
 use floe_model::{AllocId, Allocation, DeploymentId, EvalId, Job, JobKey, JobStatus};
 use std::{
@@ -43,7 +43,7 @@ impl Writer<'_> {
                 self.collect_job(key);
             }
         }
-        if self.state.cluster_version() >= RETAINED_ALLOCS {
+        if self.state.cluster_version() >= versions::RETAINED_ALLOCS {
             for (key, removed) in &removed {
                 self.record_successors(key, removed);
                 self.release_expired_child(key);

@@ -1,6 +1,7 @@
 //! Applies changes to dynamic host volumes and their claims.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::{Outcome, Refusal},
     host_volumes::{ClaimKey, HostVolumeChange, HostVolumeRefusal, MAX_HOST_VOLUMES, MAX_NODE_VOLUMES, is_sticky},
@@ -57,7 +58,7 @@ impl Writer<'_> {
 
     fn begin_volume(&mut self, spec: &HostVolume) -> Result<Outcome, Refusal> {
         let node = self.state.node(&spec.node_id).cloned().ok_or_else(|| Refusal::NodeNotFound(spec.node_id.clone()))?;
-        if self.state.cluster_version() >= crate::tenancy::TENANCY {
+        if self.state.cluster_version() >= versions::TENANCY {
             self.state.require_namespace(&spec.namespace)?;
         }
         self.check_name(spec, &node)?;

@@ -1,11 +1,9 @@
 //! Registers, deregisters and evaluates jobs, and derives job status from allocations and evaluations.
 
 use super::writer::Writer;
-use crate::{
-    command::{Outcome, Refusal, RegisterJob},
-    rollout::DEPLOYMENT_RETRIES,
-};
-use floe_model::{EvalId, EvalTrigger, Job, JobKey, JobStatus, JobType, behaviour::Behaviour, change};
+use crate::command::{Outcome, Refusal, RegisterJob};
+use crate::versions;
+use floe_model::{EvalId, EvalTrigger, Job, JobKey, JobStatus, JobType, change};
 use std::sync::Arc;
 
 impl Writer<'_> {
@@ -18,7 +16,7 @@ impl Writer<'_> {
         let mut job = (*request.job).clone();
         let key = job.key();
         let current = self.state.job(&key).cloned();
-        if self.state.cluster_version() >= crate::tenancy::TENANCY {
+        if self.state.cluster_version() >= versions::TENANCY {
             self.state.require_namespace(&key.namespace)?;
         }
         self.refuse_dependency_cycle(&job)?;
@@ -51,8 +49,7 @@ impl Writer<'_> {
         // The new evaluation covers everything that a blocked one was waiting for.
         self.cancel_blocked(&key, "superseded by a newer version of the job", |_| true);
         // Periodic and parameterized jobs need no evaluation, except when a regular job becomes one: its allocations must then be stopped.
-        let stops_allocs =
-            self.state.cluster_version() >= crate::children::CHILD_JOBS && current.as_ref().is_some_and(|old| !old.is_template());
+        let stops_allocs = self.state.cluster_version() >= versions::CHILD_JOBS && current.as_ref().is_some_and(|old| !old.is_template());
         let eval_id = if job.is_template() && !stops_allocs {
             EvalId::default()
         } else {
@@ -74,7 +71,7 @@ impl Writer<'_> {
                         && !alloc.is_server_terminal()
                 })
         };
-        self.state.cluster_version() >= DEPLOYMENT_RETRIES
+        self.state.cluster_version() >= versions::DEPLOYMENT_RETRIES
             && job.job_type == JobType::Service
             && (self.state.has_failed_deployment(job) || is_left_stopped())
     }
@@ -121,7 +118,7 @@ impl Writer<'_> {
         let eval_id = if job.is_template() { EvalId::default() } else { self.new_eval(&job, EvalTrigger::JobDeregister, |_| {}) };
         self.cancel_blocked(key, "the job was stopped", |_| true);
         self.cancel_deployments(key, "Cancelled because job is stopped");
-        if purge && job.is_template() && !self.state.job_keeps_old(&job, Behaviour::PurgedRuns) {
+        if purge && job.is_template() && self.state.purges_runs_of(&job) {
             // Nothing would list them, or report that one hangs.
             let runs = self.state.children_of(&job).filter(|run| !run.stop && run.status != JobStatus::Dead);
             for run in runs.map(|run| run.key()).collect::<Vec<_>>() {

@@ -184,9 +184,9 @@ impl Writer<'_> {
             return Err(Refusal::VersionGoesBack { wanted: version, present: current });
         }
         self.state.cluster_version = version;
-        if current < crate::volume_claims::DATA_CLAIMS && self.supports_data_claims() {
+        if current < crate::versions::DATA_CLAIMS && self.supports_data_claims() {
             // The first claims include those of allocations that have ended, which later versions take for deleted.
-            self.state.cluster_version = version.min(floe_model::data_step::DATA_STEPS_SINCE - 1);
+            self.state.cluster_version = version.min(crate::versions::DATA_STEPS_SINCE - 1);
             self.reassign_volumes();
             self.state.cluster_version = version;
         }

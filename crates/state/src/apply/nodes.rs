@@ -1,11 +1,8 @@
 //! Applies node registrations and status changes, and creates the resulting evaluations.
 
 use super::writer::Writer;
-use crate::{
-    command::{NodeStatusUpdate, Outcome, Refusal},
-    disconnect::DISCONNECTS,
-    fit::EXCLUSIVE_DEVICES,
-};
+use crate::command::{NodeStatusUpdate, Outcome, Refusal};
+use crate::versions;
 use floe_model::{AllocClientStatus, Allocation, EvalId, EvalTrigger, Job, JobKey, Node, NodeId, NodeStatus, node::NodeEvent};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,9 +22,9 @@ impl Writer<'_> {
         let was_not_ready = old.as_ref().is_none_or(|o| o.status != NodeStatus::Ready);
         // Detect the changes that need new evaluations. The rest of the fingerprint is taken at agent startup, and does not change while
         // the agent runs.
-        let devices_changed = self.state.cluster_version() >= EXCLUSIVE_DEVICES
+        let devices_changed = self.state.cluster_version() >= versions::EXCLUSIVE_DEVICES
             && old.as_ref().is_some_and(|o| o.node_resources.devices != node.node_resources.devices);
-        let networks_changed = self.state.cluster_version() >= super::services::DYNAMIC_SERVICES
+        let networks_changed = self.state.cluster_version() >= versions::DYNAMIC_SERVICES
             && old.as_ref().is_some_and(|o| floe_model::host_network::changed(o, &node));
         // A newly healthy CSI plugin also needs evaluations, because system jobs have no blocked evaluation that it would unblock.
         let has_new_plugin =
@@ -56,7 +53,7 @@ impl Writer<'_> {
         node.status_updated_at = self.now.0 / NANOS_PER_SEC;
         let id = node.id.clone();
         self.put_node(node);
-        let reconnects = was_not_ready && self.state.cluster_version() >= DISCONNECTS;
+        let reconnects = was_not_ready && self.state.cluster_version() >= versions::DISCONNECTS;
         if reconnects {
             self.reconnect_allocs(&id);
         }

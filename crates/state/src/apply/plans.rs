@@ -1,17 +1,17 @@
 //! Applies plans. Each affected node is rechecked against the current state, and only the placements that still fit are committed.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::{Outcome, Refusal},
-    fit::{EXCLUSIVE_DEVICES, has_assigned_devices},
+    fit::has_assigned_devices,
     host_volumes::PendingAlloc,
-    plan::{Plan, STALE_PLAN_REJECTION, Stop},
+    plan::{Plan, Stop},
     volume_claims::DataLocation,
 };
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, JobKey, Node, NodeId,
     csi::CsiUse,
-    data_step::DATA_STEPS_SINCE,
     data_volume::{DataVolume, shared_volumes},
     deployment::DeploymentStatus,
     host_volume::used_by,
@@ -36,7 +36,9 @@ impl Writer<'_> {
             // The plan is based on state from before the last restore.
             return Ok(Outcome::Plan { rejected: plan.placements.iter().map(|p| p.node_id.clone()).collect() });
         }
-        if self.state.cluster_version() >= STALE_PLAN_REJECTION && self.state.eval(&plan.eval_id).is_some_and(|eval| eval.is_terminal()) {
+        if self.state.cluster_version() >= versions::STALE_PLAN_REJECTION
+            && self.state.eval(&plan.eval_id).is_some_and(|eval| eval.is_terminal())
+        {
             return Ok(Outcome::Plan { rejected: plan.placements.iter().map(|p| p.node_id.clone()).collect() });
         }
         if let Some(node) = self.reconnected_since(plan) {
@@ -92,11 +94,11 @@ impl Writer<'_> {
         let Some(node) = self.state.node(id) else { return false };
         let only_updates = node_plan.placements.iter().all(|p| self.state.alloc(&p.id).is_some());
         let is_scratch = job.is_some_and(|job| job.scratch_operation().is_some());
-        if !(node.is_schedulable() || only_updates || (is_scratch && node.takes_scratch_tasks())) {
+        if !(node.is_open() || only_updates || (is_scratch && node.takes_scratch_tasks())) {
             return false;
         }
         let is_new = |p: &&&Allocation| self.state.alloc(&p.id).is_none();
-        if self.state.cluster_version() >= EXCLUSIVE_DEVICES
+        if self.state.cluster_version() >= versions::EXCLUSIVE_DEVICES
             && !node_plan.placements.iter().filter(is_new).all(|p| has_assigned_devices(p, node))
         {
             return false;
@@ -134,7 +136,7 @@ impl Writer<'_> {
     /// Whether a new allocation would make a second copy of a shared named volume. Two jobs that are scheduled at once do not see each
     /// other's claim. The scheduler then tries again, and finds it.
     fn splits_volume(&self, placement: &Allocation, job: Option<&Job>) -> bool {
-        let job = self.pinned_version(placement).or(job).filter(|_| self.state.cluster_version() >= DATA_STEPS_SINCE);
+        let job = self.pinned_version(placement).or(job).filter(|_| self.state.cluster_version() >= versions::DATA_STEPS_SINCE);
         let Some((job, group)) = job.and_then(|job| Some((job, job.group(&placement.task_group)?))) else { return false };
         let shared = shared_volumes(group);
         if shared.is_empty() || self.state.alloc(&placement.id).is_some() {
@@ -293,7 +295,7 @@ impl Writer<'_> {
             let restarts_deadline = is_canary && alloc.reschedule_tracker.is_none();
             // The first placement also restarts the deadline: time spent waiting for capacity must not shorten its time to become healthy.
             let restarts_deadline =
-                restarts_deadline || (group.placed_allocs == 1 && self.state.cluster_version() >= crate::rollout::DEPLOYMENT_RETRIES);
+                restarts_deadline || (group.placed_allocs == 1 && self.state.cluster_version() >= versions::DEPLOYMENT_RETRIES);
             if (restarts_deadline || group.require_progress_by.is_never()) && group.progress_deadline.0 > 0 {
                 group.require_progress_by = now.plus(group.progress_deadline);
             }

@@ -1,15 +1,13 @@
 //! Applies changes to problems, silences and notification queues.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     Table,
     command::Outcome,
     problems::{EndedProblem, MAX_ENDED_PROBLEMS, MAX_QUEUED_NOTIFICATIONS, ProblemChange, ProblemUpdate},
 };
-use floe_model::{
-    problem::{Notification, Problem, Silence},
-    traffic::TRAFFIC_SINCE,
-};
+use floe_model::problem::{Notification, Problem, Silence};
 use std::{cmp::Reverse, collections::BTreeMap};
 
 impl Writer<'_> {
@@ -43,7 +41,7 @@ impl Writer<'_> {
             return;
         }
         put.iter().for_each(|problem| self.put(problem.clone()));
-        if self.state.cluster_version() >= TRAFFIC_SINCE && !remove.is_empty() {
+        if self.state.cluster_version() >= versions::TRAFFIC_SINCE && !remove.is_empty() {
             self.keep_ended(remove);
         }
         remove.iter().for_each(|id| drop(self.remove::<Problem>(id)));

@@ -2,14 +2,15 @@
 //! entry that causes them, so a leader change can neither lose nor repeat one.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::{Outcome, Refusal, RegisterJob},
     multiregion::RegionStep,
-    rollout::{DEPLOYMENT_RETRIES, DeploymentAction, ROLLOUTS, RolloutChange, RolloutRefusal},
+    rollout::{DeploymentAction, RolloutChange, RolloutRefusal},
 };
 use floe_model::{
     AllocClientStatus, AllocId, Allocation, Deployment, DeploymentId, EvalId, EvalTrigger, Evaluation, Job, JobKey, JobType, Timestamp,
-    app::{APPS_SINCE, Mount, mounts},
+    app::{Mount, mounts},
     change, dependency,
     deployment::{DeploymentState, DeploymentStatus, FAILED_BY_REQUESTS},
     multiregion::FAILED_BY_PEER,
@@ -27,7 +28,7 @@ fn restart_deadline(group: &mut DeploymentState, now: Timestamp) {
 
 impl Writer<'_> {
     pub(super) fn supports_rollouts(&self) -> bool {
-        self.state.cluster_version() >= ROLLOUTS
+        self.state.cluster_version() >= versions::ROLLOUTS
     }
 
     pub(super) fn rollout(&mut self, change: &RolloutChange) -> Result<Outcome, Refusal> {
@@ -156,7 +157,7 @@ impl Writer<'_> {
     /// Starts the progress deadline of each group whose update the evaluation could not place. A group that has no earlier version running
     /// gets no deadline: it has nothing to roll back to, and must still start when capacity becomes available.
     pub(super) fn start_unplaced_deadlines(&mut self, eval: &Evaluation) {
-        if self.state.cluster_version() < DEPLOYMENT_RETRIES || eval.failed_tg_allocs.is_empty() {
+        if self.state.cluster_version() < versions::DEPLOYMENT_RETRIES || eval.failed_tg_allocs.is_empty() {
             return;
         }
         let Some(current) = self.state.deployment(&eval.deployment_id).filter(|deployment| deployment.is_active()) else { return };
@@ -244,7 +245,7 @@ impl Writer<'_> {
         let key = current.key();
         let stable = self.state.job_versions(&key).into_iter().find(|job| job.stable && !job.stop && job.version < current.version);
         let stable = stable.ok_or("the job has no stable version")?;
-        if self.state.cluster_version() >= APPS_SINCE && current.app().is_some() {
+        if self.state.cluster_version() >= versions::APPS_SINCE && current.app().is_some() {
             let earlier = mounts(&stable);
             let present = mounts(current);
             let is_replaced = |new: &&Mount| {

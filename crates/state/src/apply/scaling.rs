@@ -1,9 +1,10 @@
 //! Applies task group scaling requests.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::{Outcome, Refusal},
-    scaling::{SYSTEM_SCALING, ScaleJob, ScalingRefusal},
+    scaling::{ScaleJob, ScalingRefusal},
 };
 use floe_model::{
     EvalId, EvalTrigger, Job, TaskGroup,
@@ -50,7 +51,7 @@ impl Writer<'_> {
     }
 
     fn check_count(&self, job: &Job, group: &TaskGroup, count: i64) -> Result<(), ScalingRefusal> {
-        if job.job_type.is_system() && (count > 1 || self.state.cluster_version() < SYSTEM_SCALING) {
+        if job.job_type.is_system() && (count > 1 || self.state.cluster_version() < versions::SYSTEM_SCALING) {
             return Err(ScalingRefusal::System(job.id.to_string()));
         }
         if job.stop {

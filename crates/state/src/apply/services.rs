@@ -6,7 +6,8 @@
 mod hostnames;
 
 use super::writer::{Writer, service_key};
-use crate::{command::TASK_ORDERING, succession::MAX_SUCCESSORS};
+use crate::succession::MAX_SUCCESSORS;
+use crate::versions;
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, AllocId, Allocation, Job, Node, NodeId, NodeStatus, ServiceRegistration, TaskGroup, TaskState,
     alloc::{DEREGISTERS_DETAIL, GROUP_RESTART_DETAIL, TaskPhase},
@@ -18,16 +19,11 @@ use floe_model::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// From this cluster version on, registrations have a status and metadata, are interpolated, follow their node's address, and are removed during a requested restart.
-pub(super) const DYNAMIC_SERVICES: u32 = 13;
-/// From this cluster version on, a dynamic port without `to` is port 80 of the service address.
-const DEFAULT_SERVICE_PORT: u32 = 14;
-
 impl Writer<'_> {
     /// Re-registers routed services when the cluster version rises from `before` to [`DEFAULT_SERVICE_PORT`] or later, so that existing and
     /// new instances use the same service port.
     pub(super) fn upgrade_services(&mut self, before: u32) {
-        if before >= DEFAULT_SERVICE_PORT || self.state.cluster_version() < DEFAULT_SERVICE_PORT {
+        if before >= versions::DEFAULT_SERVICE_PORT || self.state.cluster_version() < versions::DEFAULT_SERVICE_PORT {
             return;
         }
         let routed = self.state.services().filter(|service| service.routing.is_some());
@@ -37,7 +33,9 @@ impl Writer<'_> {
 
     /// Updates the ports and services of a node's allocations to the node's newly registered addresses.
     pub(super) fn update_alloc_addresses(&mut self, id: &NodeId) {
-        let Some(node) = self.state.node(id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES).cloned() else { return };
+        let Some(node) = self.state.node(id).filter(|_| self.state.cluster_version() >= versions::DYNAMIC_SERVICES).cloned() else {
+            return;
+        };
         let live: Vec<_> = self.state.allocs_of_node(id).filter(|alloc| !alloc.client_status.is_terminal()).cloned().collect();
         for alloc in live {
             match with_current_addresses(&alloc, &node) {
@@ -52,7 +50,7 @@ impl Writer<'_> {
 
     /// A copy of the placement that uses its node's current addresses, which may be newer than the plan.
     pub(super) fn with_current_addresses(&self, placement: &Allocation) -> Allocation {
-        let node = self.state.node(&placement.node_id).filter(|_| self.state.cluster_version() >= DYNAMIC_SERVICES);
+        let node = self.state.node(&placement.node_id).filter(|_| self.state.cluster_version() >= versions::DYNAMIC_SERVICES);
         node.and_then(|node| with_current_addresses(placement, node)).unwrap_or_else(|| placement.clone())
     }
 
@@ -66,7 +64,10 @@ impl Writer<'_> {
             node.map(|node| desired(alloc, node, version, &current)).unwrap_or_default();
         // After an in-place update, keep the old registrations until the client reports the new interpolated values. Do not wait for an
         // older client, which never reports any.
-        if lacks_values && version >= DYNAMIC_SERVICES && (alloc.alloc_modify_index == self.index || !alloc.service_values.is_empty()) {
+        if lacks_values
+            && version >= versions::DYNAMIC_SERVICES
+            && (alloc.alloc_modify_index == self.index || !alloc.service_values.is_empty())
+        {
             return;
         }
         self.order_primaries(alloc, &current, &mut registrations);
@@ -167,12 +168,12 @@ fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<Service
             return;
         }
         let Some(mut registration) = registration(alloc, node, job, group, owner, &service) else { return };
-        if version >= DYNAMIC_SERVICES {
+        if version >= versions::DYNAMIC_SERVICES {
             let previous = current.iter().find(|old| old.id == registration.id).map(|old| old.health());
             // An older client reports no checks, so its services count as passing.
             let is_reported = node.attributes.contains_key(SERVICE_HEALTH);
             let status = if is_reported { service.status(owner, &alloc.checks, previous) } else { CheckStatus::Passing };
-            let route = if version >= DEFAULT_SERVICE_PORT { Routing::of } else { Routing::of_version_13 };
+            let route = if version >= versions::DEFAULT_SERVICE_PORT { Routing::of } else { Routing::of_version_13 };
             // `order_primaries` puts in the index.
             let primary_since = service.follows_primary().then_some(0);
             registration.routing = route(alloc, node, group, &service).map(|routing| Box::new(Routing { primary_since, ..routing }));
@@ -189,11 +190,14 @@ fn desired(alloc: &Allocation, node: &Node, version: u32, current: &[Arc<Service
         desired.by_id.insert(registration.id.clone(), registration);
     };
     let is_restarting = |state: &TaskState| {
-        version >= DYNAMIC_SERVICES && state.pending_restart().is_some_and(|event| event.details.contains_key(DEREGISTERS_DETAIL))
+        version >= versions::DYNAMIC_SERVICES && state.pending_restart().is_some_and(|event| event.details.contains_key(DEREGISTERS_DETAIL))
     };
     let mut restarts = states.values().filter_map(TaskState::pending_restart);
-    let is_group_restarting = version >= DYNAMIC_SERVICES && restarts.any(|event| event.details.contains_key(GROUP_RESTART_DETAIL));
-    for service in group.services.iter().filter(|_| !is_group_restarting && (version < TASK_ORDERING || is_serving(&states, group))) {
+    let is_group_restarting =
+        version >= versions::DYNAMIC_SERVICES && restarts.any(|event| event.details.contains_key(GROUP_RESTART_DETAIL));
+    for service in
+        group.services.iter().filter(|_| !is_group_restarting && (version < versions::TASK_ORDERING || is_serving(&states, group)))
+    {
         add("", &format!("group-{}", group.name), service);
     }
     for task in &group.tasks {

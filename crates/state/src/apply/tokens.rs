@@ -1,6 +1,7 @@
 //! Applies changes to join tokens, the cluster's initial servers and the revocation list.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::{NodeStatusUpdate, Outcome, Refusal},
     tokens::{
@@ -10,9 +11,6 @@ use crate::{
 };
 use floe_model::{NodeStatus, Timestamp};
 use std::{collections::BTreeSet, sync::Arc};
-
-/// From this cluster version on, used tokens do not count toward [`MAX_JOIN_TOKENS`].
-const USED_TOKENS_APART: u32 = 14;
 
 impl Writer<'_> {
     pub(super) fn create_join_token(&mut self, hash: &str, role: JoinRole, expires: Timestamp) -> Result<Outcome, Refusal> {
@@ -25,7 +23,7 @@ impl Writer<'_> {
             self.state.join_tokens.remove(&hash);
         }
         let tokens = &self.state.join_tokens;
-        let is_full = match self.state.cluster_version() >= USED_TOKENS_APART {
+        let is_full = match self.state.cluster_version() >= versions::USED_TOKENS_APART {
             true => tokens.len() >= MAX_STORED_JOIN_TOKENS || tokens.values().filter(|t| t.used_by.is_empty()).count() >= MAX_JOIN_TOKENS,
             false => tokens.len() >= MAX_JOIN_TOKENS,
         };

@@ -4,15 +4,13 @@
 //! node could be a clone with stale data.
 
 use super::writer::Writer;
+use crate::versions;
 use floe_model::{HostVolume, NodeId};
-
-/// The cluster version that introduces volume adoption.
-const VOLUME_ADOPTION: u32 = 13;
 
 impl Writer<'_> {
     /// Reassigns to this node the volumes that it reports and that still belong to a revoked node.
     pub(super) fn adopt_volumes(&mut self, id: &NodeId) {
-        if self.state.cluster_version() < VOLUME_ADOPTION || self.state.is_agent_revoked(id.as_str()) {
+        if self.state.cluster_version() < versions::VOLUME_ADOPTION || self.state.is_agent_revoked(id.as_str()) {
             return;
         }
         let Some(node) = self.state.node(id).cloned() else { return };

@@ -1,10 +1,8 @@
 //! Maintains volume claims, which tie an allocation name to the node that has its data. See [`crate::volume_claims`].
 
 use super::writer::Writer;
-use crate::{
-    host_volumes::ClaimKey,
-    volume_claims::{DATA_CLAIMS, MAX_RETAINED_CLAIMS},
-};
+use crate::versions;
+use crate::{host_volumes::ClaimKey, volume_claims::MAX_RETAINED_CLAIMS};
 use floe_model::{
     AllocClientStatus, Allocation, JobKey, Nanos, Node, NodeId, Timestamp, VolumeId,
     data_volume::{DataVolume, is_local},
@@ -21,7 +19,7 @@ const FIRST_START_WINDOW: Nanos = Nanos::from_mins(30);
 
 impl Writer<'_> {
     pub(super) fn supports_data_claims(&self) -> bool {
-        self.state.cluster_version() >= DATA_CLAIMS
+        self.state.cluster_version() >= versions::DATA_CLAIMS
     }
 
     /// Claims an allocation's volumes on its node, replacing any earlier claims for the same allocation name.
@@ -154,7 +152,7 @@ impl Writer<'_> {
 
     /// Whether a missing claim is missing because the user has deleted the volume. The next deploy would otherwise make an empty one there.
     fn was_deleted(&self, alloc: &Allocation, volume: &DataVolume) -> bool {
-        self.state.cluster_version() >= floe_model::data_step::DATA_STEPS_SINCE && volume.is_named && alloc.is_terminal()
+        self.state.cluster_version() >= versions::DATA_STEPS_SINCE && volume.is_named && alloc.is_terminal()
     }
 
     fn is_sticky(&self, claim: &VolumeClaim) -> bool {
@@ -230,14 +228,14 @@ fn never_ran(alloc: &Allocation) -> bool {
 mod tests {
     use super::*;
     use crate::State;
-    use floe_model::{Job, TaskGroup, node::HostVolumeInfo, volume::VolumeRequest, volume_mark::MARKS_SINCE};
+    use floe_model::{Job, TaskGroup, node::HostVolumeInfo, volume::VolumeRequest};
 
     #[test]
     fn a_placement_keeps_the_claim_on_a_volume_that_has_just_vanished() {
         let request = VolumeRequest { volume_type: "host".into(), source: "data".into(), sticky: true, ..VolumeRequest::default() };
         let group = TaskGroup { volumes: [("data".into(), request)].into(), ..TaskGroup::default() };
         let alloc = Allocation { job: Some(Arc::new(Job { task_groups: vec![group], ..Job::default() })), ..Allocation::default() };
-        for (cluster_version, kept) in [(MARKS_SINCE - 1, 0), (MARKS_SINCE, 1)] {
+        for (cluster_version, kept) in [(versions::MARKS_SINCE - 1, 0), (versions::MARKS_SINCE, 1)] {
             let mut state = State::default().with(|state| state.cluster_version = cluster_version);
             let offering = Node { host_volumes: [("data".into(), HostVolumeInfo::default())].into(), ..Node::default() };
             for (node, claims) in [(offering, 1), (Node::default(), kept)] {

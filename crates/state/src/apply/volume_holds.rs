@@ -1,6 +1,7 @@
 //! Takes and lifts holds, stops the users of held volumes, and carries holds over to a node that replaces another.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{known_volumes::covering_policy, volume_holds::mounted_by, volume_operations::DataRefusal};
 use floe_model::{
     AllocClientStatus, AllocDesiredStatus, Allocation, EvalTrigger, HostVolume, Node, NodeId,
@@ -139,7 +140,7 @@ impl Writer<'_> {
         }
         self.remove_hold(&key);
         self.remove::<VolumeBackupStatus>(&key);
-        if volume.is_named() && self.state.cluster_version() >= crate::machines::UNUSED_VOLUMES_KEEP_MACHINES {
+        if volume.is_named() && self.state.cluster_version() >= versions::UNUSED_VOLUMES_KEEP_MACHINES {
             let claims = self.state.claims_on(&key);
             self.remove_claims(|claim| claim.released && claims.iter().any(|own| own.id == claim.id));
         }

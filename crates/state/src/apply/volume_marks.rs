@@ -1,13 +1,13 @@
 //! Stores what nodes report about their volumes' data, and gives them orders when a move, a restore or an operator changes which data counts.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::volume_operations::DataRefusal;
 use floe_model::{
     Node, NodeId,
     host_volume::{HostVolumeState, VolumeClaim},
     volume_mark::{
-        DataMark, DataRecord, MARKS_SINCE, MAX_HISTORY, MAX_NODE_RECORDS, MarkAction, MarkOrder, Predecessor, REPORTED_ATTRIBUTE,
-        VolumeMark,
+        DataMark, DataRecord, MAX_HISTORY, MAX_NODE_RECORDS, MarkAction, MarkOrder, Predecessor, REPORTED_ATTRIBUTE, VolumeMark,
     },
     volume_operation::{DataOperation, HoldReason, OperationKind, VolumeHold, VolumeKey, VolumeKind, VolumeRef},
 };
@@ -22,7 +22,7 @@ pub(super) struct Report {
 
 impl Writer<'_> {
     pub(super) fn supports_marks(&self) -> bool {
-        self.state.cluster_version() >= MARKS_SINCE
+        self.state.cluster_version() >= versions::MARKS_SINCE
     }
 
     /// Takes the records out of a registration. They name jobs and volumes of all namespaces, so they stay out of the node's row.

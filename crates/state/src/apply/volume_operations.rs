@@ -1,6 +1,7 @@
 //! Applies the start, phases and end of backups, restores and moves, and records their results.
 
 use super::writer::Writer;
+use crate::versions;
 use crate::{
     command::Outcome,
     volume_operations::{
@@ -9,12 +10,11 @@ use crate::{
 };
 use floe_model::{
     AllocClientStatus, AllocId, Namespace, Timestamp,
-    app::APPS_SINCE,
     backup_policy::{BackupPolicy, Consistency},
     ids::short,
     volume_operation::{
-        BackupRecord, DataOperation, HoldReason, OperationKind, OperationPhase, OperationStatus, VOLUME_SETS_SINCE, VolumeBackupStatus,
-        VolumeKind, VolumeRef, VolumeSet,
+        BackupRecord, DataOperation, HoldReason, OperationKind, OperationPhase, OperationStatus, VolumeBackupStatus, VolumeKind, VolumeRef,
+        VolumeSet,
     },
 };
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ impl Writer<'_> {
             error: if request.kind == OperationKind::Drill { truncated(&request.error) } else { request.error.clone() },
             start_time: self.now,
             phase_time: self.now,
-            migrations: if self.state.cluster_version() >= APPS_SINCE { request.migrations.clone() } else { None },
+            migrations: if self.state.cluster_version() >= versions::APPS_SINCE { request.migrations.clone() } else { None },
             ..request.clone()
         }
     }
@@ -161,7 +161,7 @@ impl Writer<'_> {
     /// The volume's users that are up, or were until another operation stopped them.
     fn users_to_resume(&self, volume: &VolumeRef) -> Vec<AllocId> {
         let is_awaited = |id| self.state.running_data_operations().any(|other| other.stopped.contains(id));
-        let users = self.state.allocs_mounting(&volume.key()).filter(|_| self.state.cluster_version() >= VOLUME_SETS_SINCE);
+        let users = self.state.allocs_mounting(&volume.key()).filter(|_| self.state.cluster_version() >= versions::VOLUME_SETS_SINCE);
         users
             .filter(|user| (!user.is_terminal() && user.up_since().is_some()) || is_awaited(&user.id))
             .map(|user| user.id.clone())
@@ -243,7 +243,7 @@ impl Writer<'_> {
                 (status.size_bytes, status.size_time) = (bytes, now);
             }
         });
-        if operation.kind == OperationKind::Restore && self.state.cluster_version() >= APPS_SINCE {
+        if operation.kind == OperationKind::Restore && self.state.cluster_version() >= versions::APPS_SINCE {
             let restored = operation.restored_data(self.index);
             if let Some(replaced) = &mut operation.replaced {
                 replaced.operation_id.clone_from(&operation.id);

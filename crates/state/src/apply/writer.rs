@@ -1,6 +1,7 @@
 //! Writes rows, maintains the table indexes and records changes for watchers.
 
 use super::{Change, Effects};
+use crate::versions;
 use crate::{
     declare::{KeyOf, Storage, Writable},
     ids::IdSource,
@@ -13,9 +14,6 @@ use floe_model::{
     scaling::JobScalingEvents,
 };
 use std::{collections::BTreeSet, sync::Arc};
-
-/// From this cluster version on, an entry's health reports and node failures create one evaluation per job, and only if it has work.
-pub(super) const COALESCED_EVALS: u32 = 14;
 
 pub(super) struct Writer<'a> {
     pub(super) state: &'a mut State,
@@ -210,7 +208,7 @@ impl Writer<'_> {
 
     /// Whether this entry has not asked for such an evaluation before. The scheduler sees the whole entry, so one covers all its changes.
     pub(super) fn is_first_eval(&mut self, job: JobKey, trigger: EvalTrigger) -> bool {
-        self.state.cluster_version() < COALESCED_EVALS || self.evaluated.insert((job, trigger))
+        self.state.cluster_version() < versions::COALESCED_EVALS || self.evaluated.insert((job, trigger))
     }
 
     /// Creates and stores an evaluation for `job`.

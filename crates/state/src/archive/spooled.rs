@@ -1,6 +1,6 @@
 //! Writes an archive without holding it in memory. Its header has the size of its body, so the body is written first, to a spool.
 
-use super::{ArchiveError, DIGEST_BYTES, FORMAT, MAGIC, MAX_ARCHIVE_BYTES, MAX_BODY_BYTES, Metadata, Origin, envelope};
+use super::{ArchiveError, DIGEST_BYTES, FORMAT, MAGIC, MAX_ARCHIVE_BYTES, MAX_BODY_BYTES, Metadata, Origin};
 use crate::State;
 use flate2::{Compression, CrcReader, CrcWriter, write::DeflateEncoder};
 use sha2::{Digest, Sha256};
@@ -8,7 +8,6 @@ use std::io::{self, Cursor, Read, Seek, Write};
 
 /// An archive that consists of `head`, the content of `spool`, and `tail`.
 pub struct Spooled<S> {
-    metadata: Metadata,
     head: Vec<u8>,
     spool: S,
     spooled_bytes: u64,
@@ -36,27 +35,9 @@ impl<S: Read + Write + Seek> Spooled<S> {
         let mut writer = CrcWriter::new(&mut spool);
         let metadata = Metadata::of(state, origin, check(compress(&state.for_backup(), &mut writer)?, max_body)?);
         let crc = writer.crc().sum();
-        let mut archive = Self { head: header(&metadata), metadata, spooled_bytes: spool.stream_position()?, spool, crc, tail: Vec::new() };
+        let mut archive = Self { head: header(&metadata), spooled_bytes: spool.stream_position()?, spool, crc, tail: Vec::new() };
         archive.append_digest()?;
         check(archive.size(), max_archive).map(|_| archive)
-    }
-
-    /// Puts the archive into the [`envelope`]s that it needs, while it still fits the size limit.
-    ///
-    /// # Errors
-    /// If the spool fails.
-    pub fn wrap(mut self) -> Result<Self, ArchiveError> {
-        let outer = envelope::head(&self.metadata)?;
-        for _ in 0..envelope::depth(&self.metadata) {
-            let size = self.size();
-            if size + (outer.len() + size_of_val(&size) + DIGEST_BYTES) as u64 > MAX_ARCHIVE_BYTES as u64 {
-                break;
-            }
-            self.head.splice(..0, outer.iter().copied());
-            self.tail.extend(size.to_be_bytes());
-            self.append_digest()?;
-        }
-        Ok(self)
     }
 
     /// The size of the whole file.

@@ -46,29 +46,13 @@ fn an_intact_archive_of_a_newer_cluster_can_be_transferred() {
 }
 
 #[test]
-fn an_envelope_holds_the_archive_and_a_state_that_cannot_be_restored() {
-    let [(old, unwrapped), (new, wrapped), (newest, nested)] = [14, 15, 16].map(|version| {
-        let state = state().with(|state| state.cluster_version = version);
-        let (mut archive, mut bytes) = (Spooled::new(&state, origin(), Cursor::new(Vec::new())).unwrap().wrap().unwrap(), Vec::new());
-        let announced = (archive.size(), archive.sha256().unwrap());
-        archive.into_reader().unwrap().read_to_end(&mut bytes).unwrap();
-        assert_eq!(announced, (bytes.len() as u64, Sha256::digest(&bytes).into()));
-        (encode(&state, origin()).unwrap(), bytes)
-    });
-    assert_eq!(unwrapped, old);
-    assert_eq!(envelope::content(&nested).unwrap(), newest);
-    assert_eq!(nested.windows(MAGIC.len()).filter(|window| window == MAGIC).count(), 4);
-    assert_eq!(envelope::content(&wrapped).unwrap(), new);
-    assert_eq!(decode(&wrapped).unwrap().state.jobs().count(), 1);
-    assert_eq!(verify_for_transfer(&wrapped).unwrap(), decode(&new).unwrap().metadata);
-
-    let (metadata, body) = split_payload(verify_integrity(&wrapped).unwrap().0).unwrap();
-    let outer = State::decode_backup(&inflate(body, metadata.body_bytes).unwrap()).unwrap();
-    metadata.check(&outer).unwrap();
-    assert_eq!((metadata.cluster_version, metadata.index), (12, 7));
-    assert!(crate::keyring::merge(&state(), &outer).is_err());
+fn an_envelope_gives_its_archive_unless_it_is_damaged() {
+    let inner = encode(&state(), origin()).unwrap();
+    let outer = Metadata { digest_form: "envelope".to_owned(), ..decode(&inner).unwrap().metadata }.to_bytes();
+    let body = [&inner[..], &(inner.len() as u64).to_be_bytes()].concat();
+    assert_eq!(decode(&forged(&outer, &body)).unwrap().state.jobs().count(), 1);
     for damaged in [&[][..], &[0; 8], &[0xff; 8], &body[..body.len() - 1]] {
-        assert!(decode(&forged(&metadata.to_bytes(), damaged)).is_err());
+        assert!(decode(&forged(&outer, damaged)).is_err());
     }
 }
 

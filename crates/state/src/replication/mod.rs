@@ -13,14 +13,10 @@ pub use plan::{Batch, MAX_BATCH_BYTES, MAX_BATCH_CHANGES, MAX_REPLICAS, Manifest
 use crate::{Digest, State};
 use floe_model::{
     acl::{AclRole, Level, NamespaceRule, Permissions, Policy, Rules, Token, app_policy},
-    behaviour::Behaviour,
     tenancy::NamespaceSpec,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
-
-/// The cluster version that introduces replication between regions.
-pub const REPLICATION: u32 = 14;
 
 /// The region that the replicas come from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,7 +152,7 @@ impl State {
         let permissions = Permissions::from_rules(policies.iter().map(|policy| &policy.rules).chain([&denials]));
         let apps = policies.iter().filter_map(|policy| app_policy::app_of(&policy.name));
         let lookalikes: BTreeSet<_> = apps.flat_map(|app| self.stage_lookalikes(app)).collect();
-        if lookalikes.is_empty() || self.keeps_old(Behaviour::StageTokens) {
+        if lookalikes.is_empty() {
             return permissions;
         }
         let narrowed: Vec<_> = policies.into_iter().map(app_policy::outside_stages).collect();

@@ -1,10 +1,11 @@
 //! Which volumes are saved together, and which operations must not stop tasks at the same time.
 
 use super::DataChange;
+use crate::versions;
 use crate::{State, known_volumes::KnownVolume};
 use floe_model::{
     Allocation,
-    volume_operation::{DataOperation, HoldReason, OperationKind, OperationPhase, VOLUME_SETS_SINCE, VolumeRef},
+    volume_operation::{DataOperation, HoldReason, OperationKind, OperationPhase, VolumeRef},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,21 +21,6 @@ impl DataChange {
     /// Whether this makes a live backup a dump or a `stop` backup, which needs [`floe_model::DATA_SAFETY_SINCE`].
     pub(crate) fn changes_method(&self) -> bool {
         matches!(self, Self::Advance(advance) if advance.policy.is_some() || advance.stops_for_database)
-    }
-
-    /// Whether this starts an operation that needs [`floe_model::backup_policy::CSI_BACKUPS_SINCE`].
-    pub(crate) fn needs_csi_backups(&self) -> bool {
-        let operations = match self {
-            Self::Start { operation, .. } => std::slice::from_ref(&**operation),
-            Self::StartSet { operations, .. } => operations,
-            _ => &[],
-        };
-        operations.iter().any(|operation| {
-            operation.is_for_upgrade
-                || operation.archive.is_some()
-                || operation.volume.is_csi()
-                || operation.target.as_ref().is_some_and(VolumeRef::is_csi)
-        })
     }
 }
 
@@ -56,7 +42,7 @@ impl State {
             }
         };
         let is_own = |known: &KnownVolume| writers(known).iter().any(|(job, _)| job.namespace == volume.namespace);
-        let own = others.remove(&volume.key()).filter(|own| self.cluster_version() >= VOLUME_SETS_SINCE && is_own(own));
+        let own = others.remove(&volume.key()).filter(|own| self.cluster_version() >= versions::VOLUME_SETS_SINCE && is_own(own));
         let Some(own) = own else { return Vec::new() };
         let is_member = |other: &KnownVolume| {
             let is_moved = other.hold.as_ref().is_some_and(|hold| hold.reason == HoldReason::Moved);

@@ -1,10 +1,11 @@
 //! Decides whether an operation may start.
 
 use super::{DataRefusal, MAX_HOLDS, MAX_RUNNING_OPERATIONS};
+use crate::versions;
 use crate::{State, known_volumes::KnownVolume};
 use floe_model::{
     Timestamp,
-    backup_policy::{Consistency, DATABASES_ATTRIBUTE, DATABASES_SINCE},
+    backup_policy::{Consistency, DATABASES_ATTRIBUTE},
     ids::short,
     validate::MAX_NAME_BYTES,
     volume_operation::{DataOperation, HoldReason, OperationKind, VolumeKind, VolumeRef},
@@ -81,7 +82,7 @@ impl State {
 
     /// Whether the cluster and the volume's node have the features of [`DATABASES_SINCE`].
     pub fn knows_dumps(&self, volume: &VolumeRef) -> bool {
-        self.cluster_version() >= DATABASES_SINCE
+        self.cluster_version() >= versions::DATABASES_SINCE
             && self.node(&volume.node_id).is_some_and(|node| node.attributes.contains_key(DATABASES_ATTRIBUTE))
     }
 
@@ -94,7 +95,7 @@ impl State {
     /// Refuses a backup that would stop allocations on a node where their replacements cannot be placed.
     pub(crate) fn check_restartable(&self, operation: &DataOperation) -> Result<(), DataRefusal> {
         let volume = &operation.volume;
-        let is_closed = self.node(&volume.node_id).is_some_and(|node| !node.status.is_unreachable() && !node.is_schedulable());
+        let is_closed = self.node(&volume.node_id).is_some_and(|node| !node.status.is_unreachable() && !node.is_open());
         let stops = operation.kind == OperationKind::Backup && operation.consistency == Consistency::Stop;
         require(!(stops && is_closed && self.running_users(&volume.key()).any(|user| !user.is_terminal() && !self.can_pause(user))), || {
             format!(

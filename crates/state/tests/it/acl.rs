@@ -7,7 +7,7 @@ use floe_model::{
 };
 use floe_state::{
     Command, Outcome, State, Table,
-    acl::{ACL, AclChange, AclRefusal, MAX_POLICIES, MAX_TOKENS},
+    acl::{AclChange, AclRefusal, MAX_POLICIES, MAX_TOKENS},
     command::Refusal,
 };
 
@@ -31,7 +31,6 @@ fn token(accessor: &str, policies: &[&str]) -> Token {
 #[test]
 fn token_needs_existing_policies_and_keeps_its_secret() {
     let mut m = StateMachine::default();
-    assert_eq!(Command::Acl(Box::new(policy("a"))).since(), ACL);
     assert_eq!(change(&mut m, AclChange::CreateToken(token("t", &["read"]))), Err(AclRefusal::NoSuchPolicy("read".to_owned())));
     change(&mut m, policy("read")).unwrap();
     change(&mut m, AclChange::CreateToken(token("t", &["read"]))).unwrap();

@@ -8,10 +8,11 @@ use floe_model::{
     deployment::{DeploymentState, DeploymentStatus},
     time::Nanos,
 };
+use floe_state::versions;
 use floe_state::{
     Change, Command, Outcome, Plan, State, Table,
     command::{AllocUpdate, NodeStatusUpdate, RegisterJob},
-    plan::{STALE_PLAN_REJECTION, Stop},
+    plan::Stop,
     state::TRACKED_JOB_VERSIONS,
 };
 use std::collections::BTreeMap;
@@ -113,7 +114,7 @@ fn batch_job_runs_until_its_allocations_complete() {
 /// The evaluation is canceled while its plan is in flight. The job's next evaluation would place the same allocations.
 #[test]
 fn plan_for_terminal_evaluation_changes_nothing() {
-    for (version, is_placed) in [(STALE_PLAN_REJECTION - 1, true), (STALE_PLAN_REJECTION, false)] {
+    for (version, is_placed) in [(versions::STALE_PLAN_REJECTION - 1, true), (versions::STALE_PLAN_REJECTION, false)] {
         let mut m = StateMachine::with_node();
         m.run(Command::SetClusterVersion { version });
         let j = job("a", JobType::Service);

@@ -3,7 +3,7 @@
 use crate::support::StateMachine;
 use floe_model::{
     Nanos, Sealed, Timestamp, VariableKey,
-    acl::{AclRole, AuthMethod, BindingRule, TextDuration, Token},
+    acl::{AuthMethod, BindingRule, TextDuration, Token},
     keyring::Wrapped,
 };
 use floe_state::{
@@ -12,7 +12,6 @@ use floe_state::{
     auth::{AuthChange, AuthRefusal, MAX_AUTH_OBJECTS, OneTimeToken},
     keyring::{Activation, KeyringChange, NewKey},
     locks::{Lock, LockChange},
-    rollout::RolloutChange,
     variables::{VariableChange, VariableRefusal},
 };
 
@@ -38,17 +37,8 @@ fn with_root_key() -> StateMachine {
 }
 
 #[test]
-fn roles_logins_and_locks_need_cluster_version_13() {
-    let token = |roles| Command::Acl(Box::new(AclChange::CreateToken(Token { roles, ..Token::default() })));
-    assert_eq!((token(Vec::new()).since(), token(vec!["r".to_owned()]).since()), (11, 13));
-    assert!(!serde_json::to_string(&Token::default()).unwrap().contains("roles"), "old rows keep their digests");
-    for command in [
-        Command::Auth(Box::new(AuthChange::PutRole(AclRole::default()))),
-        Command::Lock(Box::new(LockChange::Renew(key(), String::new()))),
-        Command::Rollout(Box::new(RolloutChange::RescheduleAlloc { id: "a".into(), no_shutdown_delay: false })),
-    ] {
-        assert_eq!(command.since(), 13);
-    }
+fn a_token_without_roles_keeps_its_digest() {
+    assert!(!serde_json::to_string(&Token::default()).unwrap().contains("roles"));
 }
 
 #[test]

@@ -198,13 +198,3 @@ fn an_allocation_and_its_successors_claim_one_volume_until_the_job_is_purged() {
     m.run(Command::DeregisterJob { key: key("web"), purge: true, no_shutdown_delay: false });
     assert_eq!(m.state.volume_claims().count(), 0);
 }
-
-#[test]
-fn host_volume_features_need_cluster_version_8() {
-    let register = |job: Job| {
-        let request = floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
-        Command::RegisterJob(request).since()
-    };
-    assert_eq!([register(job_with_volume("a", |_| {})), register(job_with_volume("a", |v| v.sticky = true))], [1, 8]);
-    assert_eq!(Command::HostVolume(Box::new(HostVolumeChange::DeleteClaim { id: String::new() })).since(), 8);
-}

@@ -40,8 +40,7 @@ fn leave(m: &mut StateMachine, name: &str) -> Result<(), RegionRefusal> {
 }
 
 #[test]
-fn region_changes_need_version_14_and_survive_a_snapshot() {
-    assert_eq!(Command::Regions(Box::new(RegionChange::Leave { name: "hel".to_owned() })).since(), 14);
+fn region_changes_survive_a_snapshot() {
     let mut m = StateMachine::default();
     assert!(!m.state.encode().windows(12).any(|name| name == b"region_links"), "older servers write the same snapshot");
     token(&mut m, "t", 100).unwrap();

@@ -12,7 +12,7 @@ use floe_state::{
     archive::{self, Origin},
     auth::AuthChange,
     regions::{RegionChange, RegionLink},
-    replication::{Batch, Kind, MAX_BATCH_BYTES, MAX_BATCH_CHANGES, Object, REPLICATION, ReplicaStatus, ReplicationChange, Step},
+    replication::{Batch, Kind, MAX_BATCH_BYTES, MAX_BATCH_CHANGES, Object, ReplicaStatus, ReplicationChange, Step},
     restore::{Restore, StageRestore},
     tenancy::TenancyChange,
 };
@@ -23,7 +23,7 @@ fn regions() -> [StateMachine; 2] {
     // Start at different indexes, so that the regions generate different IDs.
     fsn.state.skip(1000);
     for region in [&mut fsn, &mut hel] {
-        region.run(Command::SetClusterVersion { version: REPLICATION });
+        region.run(Command::SetClusterVersion { version: 14 });
     }
     let link = RegionLink { name: "fsn".to_owned(), ..RegionLink::default() };
     assert_eq!(hel.run(Command::Regions(Box::new(RegionChange::Join { link, token: None }))).outcome, Outcome::Done);
@@ -142,8 +142,7 @@ fn populate(fsn: &mut StateMachine) -> String {
 }
 
 #[test]
-fn replication_needs_cluster_version_14() {
-    assert_eq!(apply(Batch::default()).since(), 14);
+fn a_region_without_replicas_has_no_such_tables() {
     let [mut fsn, _] = regions();
     populate(&mut fsn);
     assert!(fsn.state.table_digests().iter().all(|(table, _)| !table.starts_with("replica")), "other clusters keep their digests");
@@ -318,7 +317,7 @@ fn a_deletion_still_arrives_after_leaving_and_joining_again() {
 fn restore(m: &mut StateMachine, backup: &State) {
     let (bytes, id) = (archive::encode(backup, Origin::default()).unwrap(), format!("r{}", m.state.index()));
     m.run(Command::StageRestore(StageRestore { id: id.clone(), total: bytes.len() as u64, at: 0, bytes: bytes.as_slice().into() }));
-    let request = Restore { id, cluster_id: String::new(), cluster_version: REPLICATION, digest: Digest::default(), force: true };
+    let request = Restore { id, cluster_id: String::new(), cluster_version: 14, digest: Digest::default(), force: true };
     assert!(matches!(m.run(Command::Restore(request)).outcome, Outcome::Restored(_)));
 }
 

@@ -2,11 +2,12 @@
 
 use crate::support::{NODE, StateMachine, alloc, job, key};
 use floe_model::{AllocClientStatus, JobType, Nanos, Timestamp};
+use floe_state::versions;
 use floe_state::{
     Change, Command, Digest, Entry, Outcome, Plan, Stamp, State, Table,
     archive::{self, MAX_ARCHIVE_BYTES, Origin},
     command::Refusal,
-    restore::{ArchiveChunk, INDEX_GAP, MAX_CHUNK_BYTES, RESTORED_ALLOC_EVALS, Restore, RestoreRefusal, STAGING_TTL, StageRestore},
+    restore::{ArchiveChunk, INDEX_GAP, MAX_CHUNK_BYTES, Restore, RestoreRefusal, STAGING_TTL, StageRestore},
     tokens::JoinRole,
 };
 use proptest::prelude::*;
@@ -254,7 +255,7 @@ fn an_allocation_that_ended_after_the_backup_is_replaced() {
 /// A plan made after the restore updates the allocation in place, before its node reports that it stopped long ago.
 #[test]
 fn allocation_that_ended_after_the_backup_is_replaced_despite_in_place_update() {
-    for (version, is_evaluated) in [(RESTORED_ALLOC_EVALS - 1, false), (RESTORED_ALLOC_EVALS, true)] {
+    for (version, is_evaluated) in [(versions::RESTORED_ALLOC_EVALS - 1, false), (versions::RESTORED_ALLOC_EVALS, true)] {
         let mut m = StateMachine::with_jobs(1);
         m.run(Command::SetClusterVersion { version });
         let bytes = backup(&m.state, |_| {});

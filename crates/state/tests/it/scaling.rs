@@ -4,10 +4,11 @@ use crate::support::{StateMachine, alloc, job, key};
 use floe_model::{
     AllocClientStatus, Deployment, EvalTrigger, Job, JobType, deployment::DeploymentStatus, job::ScalingPolicy, scaling::MAX_EVENTS,
 };
+use floe_state::versions;
 use floe_state::{
     Command, Outcome, Plan, State, Table,
     command::Refusal,
-    scaling::{SCALING, SYSTEM_SCALING, ScaleJob, ScalingRefusal},
+    scaling::{ScaleJob, ScalingRefusal},
 };
 
 fn scaled(count: i64, (min, max): (i64, i64)) -> Job {
@@ -51,7 +52,6 @@ fn count(state: &State) -> u32 {
 #[test]
 fn a_count_changes_within_its_bounds_without_a_new_version() {
     let mut m = StateMachine::with_node();
-    assert_eq!(Command::ScaleJob(Box::new(request(1))).since(), SCALING);
     assert!(matches!(scale(&mut m, request(2)), Err(Refusal::JobNotFound(_))));
     m.register(scaled(2, (1, 3)));
     assert_eq!(count(&m.state), 2);
@@ -143,10 +143,10 @@ fn active_deployment_blocks_scaling() {
 fn system_jobs_scale_between_0_and_1_from_version_14() {
     let mut m = StateMachine::with_node();
     let refusal = ScalingRefusal::System("a".to_owned());
-    m.run(Command::SetClusterVersion { version: SYSTEM_SCALING - 1 });
+    m.run(Command::SetClusterVersion { version: versions::SYSTEM_SCALING - 1 });
     m.register(job("a", JobType::System));
     assert_eq!(refused(&mut m, request(0)), refusal);
-    m.run(Command::SetClusterVersion { version: SYSTEM_SCALING });
+    m.run(Command::SetClusterVersion { version: versions::SYSTEM_SCALING });
     for wanted in [0, 1] {
         scale(&mut m, request(i64::from(wanted))).unwrap();
         assert_eq!(count(&m.state), wanted);

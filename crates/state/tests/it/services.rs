@@ -5,19 +5,14 @@ use floe_model::{
     AllocClientStatus::Running,
     JobType, TaskState, Timestamp,
     alloc::TaskPhase,
-    service::{
-        feed::Instance,
-        routes::{INGRESS_ROUTES_SINCE, Ingress},
-    },
+    service::{feed::Instance, routes::Ingress},
     task::{
         LifecycleHook::{Poststart, Poststop, Prestart},
         TaskLifecycle,
     },
 };
-use floe_state::{
-    Command,
-    command::{AllocUpdate, RegisterJob, TASK_ORDERING},
-};
+use floe_state::versions;
+use floe_state::{Command, command::AllocUpdate};
 
 #[test]
 fn group_services_follow_the_main_tasks() {
@@ -37,7 +32,7 @@ fn group_services_follow_the_main_tasks() {
         ([&done, &done, &running, &unstarted], false),
         ([&done, &done, &done, &running], false),
     ];
-    for (version, always_listed) in [(TASK_ORDERING, false), (TASK_ORDERING - 1, true)] {
+    for (version, always_listed) in [(versions::TASK_ORDERING, false), (versions::TASK_ORDERING - 1, true)] {
         for (states, listed) in cases {
             let mut m = StateMachine::with_node();
             m.run(Command::SetClusterVersion { version });
@@ -66,23 +61,13 @@ fn group_services_follow_the_main_tasks() {
 }
 
 #[test]
-fn task_ordering_needs_its_cluster_version() {
-    let register =
-        |job| Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None });
-    let plain = job("a", JobType::Service);
-    let mut waits = plain.clone();
-    waits.task_groups[0].tasks[0].after.push(floe_model::task::TaskAfter::default());
-    assert_eq!((register(plain).since(), register(waits).since()), (1, TASK_ORDERING));
-}
-
-#[test]
 fn a_running_older_version_keeps_its_host_name_from_cluster_version_14() {
     let hosted = |id: &str, host: &str| {
         let mut j = job(id, JobType::Service);
         j.task_groups[0].services[0].hostnames = vec![host.to_owned()];
         j
     };
-    for (version, is_accepted) in [(INGRESS_ROUTES_SINCE - 1, true), (INGRESS_ROUTES_SINCE, false)] {
+    for (version, is_accepted) in [(versions::INGRESS_ROUTES_SINCE - 1, true), (versions::INGRESS_ROUTES_SINCE, false)] {
         let mut m = StateMachine::with_node();
         m.run(Command::SetClusterVersion { version });
         let old = hosted("a", "a.test");
@@ -99,7 +84,7 @@ fn a_running_older_version_keeps_its_host_name_from_cluster_version_14() {
 fn host_name_with_settings_is_hidden_from_older_ingress_nodes() {
     for (allow, expected) in [(vec![], 1), (vec!["192.0.2.1".to_owned()], 0)] {
         let mut m = StateMachine::with_node();
-        m.run(Command::SetClusterVersion { version: INGRESS_ROUTES_SINCE });
+        m.run(Command::SetClusterVersion { version: versions::INGRESS_ROUTES_SINCE });
         let mut j = job("a", JobType::Service);
         j.task_groups[0].services[0].hostnames = vec!["a.test".to_owned()];
         j.task_groups[0].services[0].ingress = Some(Box::new(Ingress { allow, ..Ingress::default() }));

@@ -7,12 +7,12 @@ use floe_model::{
     node::{PREFETCH_ATTRIBUTE, PREFETCH_WITH_ARTIFACTS},
     task::TaskArtifact,
 };
+use floe_state::versions;
 use floe_state::{
     Command, Plan,
     command::{AllocUpdate, CLUSTER_VERSION},
     drain::DrainChange,
     plan::Stop,
-    succession::{ARTIFACT_PREFETCH, PREFETCH, SECRET_CHECK},
 };
 
 const OTHER: &str = "22222222-2222-4222-8222-222222222222";
@@ -83,12 +83,12 @@ fn an_allocation_serves_until_its_successor_has_its_image() {
 
 #[test]
 fn allocation_waits_for_artifacts_only_where_supported() {
-    let mut machine = replaced_with_artifact(ARTIFACT_PREFETCH, PREFETCH_WITH_ARTIFACTS);
+    let mut machine = replaced_with_artifact(versions::ARTIFACT_PREFETCH, PREFETCH_WITH_ARTIFACTS);
     assert!(is_serving(&machine));
     report_fetched(&mut machine, "new");
     assert!(!is_serving(&machine));
-    assert!(!is_serving(&replaced_with_artifact(ARTIFACT_PREFETCH - 1, PREFETCH_WITH_ARTIFACTS)));
-    assert!(!is_serving(&replaced_with_artifact(ARTIFACT_PREFETCH, "1")), "an older client fetches them when the task starts");
+    assert!(!is_serving(&replaced_with_artifact(versions::ARTIFACT_PREFETCH - 1, PREFETCH_WITH_ARTIFACTS)));
+    assert!(!is_serving(&replaced_with_artifact(versions::ARTIFACT_PREFETCH, "1")), "an older client fetches them when the task starts");
 }
 
 #[test]
@@ -108,12 +108,12 @@ fn allocation_stops_if_its_successor_fails_but_not_if_it_is_replaced() {
 #[test]
 fn allocation_does_not_wait_without_a_prefetch() {
     let new = |job: &Job| alloc("new", job, 0);
-    for (version, driver) in [(PREFETCH - 1, "docker"), (PREFETCH, "exec")] {
+    for (version, driver) in [(versions::PREFETCH - 1, "docker"), (versions::PREFETCH, "exec")] {
         let (mut machine, job) = serving(version, driver);
         replace(&mut machine, &job, "old", new(&job));
         assert!(!is_serving(&machine), "version {version}, driver {driver}");
     }
-    let (machine, job) = serving(PREFETCH, "docker");
+    let (machine, job) = serving(versions::PREFETCH, "docker");
     // An older client does not report prefetching.
     let mut older_client = machine.clone();
     older_client.run(Command::RegisterNode { node: Box::new(node(NODE)) });
@@ -142,7 +142,9 @@ fn drain_deadline_ends_the_wait() {
 
 #[test]
 fn allocation_waits_for_secrets_only_where_supported() {
-    for (version, is_new_node, waits) in [(SECRET_CHECK, true, true), (SECRET_CHECK, false, false), (SECRET_CHECK - 1, true, false)] {
+    for (version, is_new_node, waits) in
+        [(versions::SECRET_CHECK, true, true), (versions::SECRET_CHECK, false, false), (versions::SECRET_CHECK - 1, true, false)]
+    {
         let (mut machine, mut job) = serving(version, "exec");
         let mut host = node(NODE);
         host.attributes.insert(PREFETCH_ATTRIBUTE.to_owned(), PREFETCH_WITH_ARTIFACTS.to_owned());

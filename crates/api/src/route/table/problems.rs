@@ -4,9 +4,8 @@ routes! {
     problems "Problems and notifications";
 
     /// List the open [problems](../reference/problems.md) that the token may read. `job` selects those of one job.
-    /// `faults` selects those for which `floe problems` exits with 2.
     Problems: Get "/v1/problems", Handler, Server,
-        () => Vec<model::problem::Problem>, [list, query("job faults:bool")], problems::list().await;
+        () => Vec<model::problem::Problem>, [list, query("job")], problems::list().await;
 
     /// List the problems that were open at any time after `since`, which is a time or an age such as `12h`. Open ones are included.
     ProblemHistory: Get "/v1/problems/history", Handler, Server,

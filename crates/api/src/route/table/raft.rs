@@ -35,7 +35,7 @@ routes! {
     RevokeNode(id): Put "/v1/operator/node/{id}/revoke", Area(Area::Operator, Level::Write), Server,
         () => (), [], operator::revoke(id).await;
 
-    /// Read the cluster version, whether an upgrade can be finalized, the outdated clients and the old behaviours in force.
+    /// Read the cluster version, whether an upgrade can be finalized, and the outdated clients.
     UpgradeStatus: Get "/v1/operator/upgrade", Area(Area::Operator, Level::Read), Server,
         () => crate::upgrade::UpgradeStatus, [], upgrade::status().await;
 

@@ -32,10 +32,7 @@ pub(crate) async fn console(client: &ApiClient, args: &ConsoleArgs) -> anyhow::R
     if request.job_id != *args.job {
         output::note(&format!("Opening a console of job {:?}", request.job_id));
     }
-    let console = match client.call(endpoint::OpenConsole, &[], &request).await {
-        Err(error) if error.is_unsupported() => bail!("not all servers have consoles yet: upgrade them, or use floe exec"),
-        opened => opened?.value,
-    };
+    let console = client.call(endpoint::OpenConsole, &[], &request).await?.value;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for Ctrl-C")?;
     let session = async {
         let alloc = wait_for_start(client, &console).await?;

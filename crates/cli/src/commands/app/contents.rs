@@ -1,7 +1,7 @@
 //! What an app or a stage has, and the release that deletes it.
 
 use crate::{
-    commands::{origin, release, scripts},
+    commands::{origin, release},
     output::View,
 };
 use anyhow::Context;
@@ -36,22 +36,18 @@ impl Subject<'_> {
 
     pub(in crate::commands) async fn contents(self, client: &ApiClient) -> anyhow::Result<AppContents> {
         let (name, query) = self.request();
-        match client.call(endpoint::AppContents(name.clone()), &query, &()).await {
-            Err(error) if error.is_unsupported() => scripts::contents(client, matches!(self, Self::App(_)).then_some(&name)).await,
-            listed => Ok(listed?.value),
-        }
+        Ok(client.call(endpoint::AppContents(name), &query, &()).await?.value)
     }
 
-    /// Has the servers delete it, and waits for that. Returns `false` if they are too old.
-    pub(in crate::commands) async fn delete(self, client: &ApiClient) -> anyhow::Result<bool> {
+    /// Has the servers delete it, and waits for that.
+    pub(in crate::commands) async fn delete(self, client: &ApiClient) -> anyhow::Result<()> {
         let (name, mut query) = self.request();
         query.push(("person", origin::person()));
         match client.call(endpoint::DeleteAppWithData(name), &query, &()).await {
-            Err(error) if error.is_unsupported() => Ok(false),
             Err(error @ floe_api::ApiError::Refused { status: ..500, .. }) => Err(error).context("nothing was removed"),
-            started => release::await_deletion(client, started.context("the removal may have started: repeat the command")?.value.release)
-                .await
-                .map(|()| true),
+            started => {
+                release::await_deletion(client, started.context("the removal may have started: repeat the command")?.value.release).await
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     args::{Global, app::AppCommand},
     output::{self, View, or_dash, pairs, row, table},
 };
-use anyhow::{Context, bail};
+use anyhow::Context;
 use floe_api::{ApiError, apps::AppStatus, route::endpoint};
 use floe_model::{Timestamp, release::ReleaseStatus};
 
@@ -36,10 +36,7 @@ pub(super) async fn command(global: &Global, command: &AppCommand) -> anyhow::Re
 }
 
 async fn read(project::Selected { client, name }: &project::Selected) -> anyhow::Result<AppStatus> {
-    match client.call(endpoint::App(name.clone()), &[], &()).await {
-        Err(error) if error.is_unsupported() => bail!("the servers are too old for this command: upgrade them"),
-        found => Ok(found.with_context(|| format!("read app {name:?}"))?.value),
-    }
+    Ok(client.call(endpoint::App(name.clone()), &[], &()).await.with_context(|| format!("read app {name:?}"))?.value)
 }
 
 /// The apps that the token may read, in all namespaces unless one is stated.
@@ -52,10 +49,7 @@ async fn all(global: &Global) -> anyhow::Result<Vec<AppStatus>> {
 }
 
 pub(super) async fn list(global: &Global, json: bool) -> anyhow::Result<View> {
-    match all(global).await {
-        Err(error) if error.downcast_ref().is_some_and(ApiError::is_unsupported) => bail!("the servers are too old: use floe releases"),
-        apps => View::json_or(json, &apps?, |apps| overview(apps).or("No apps; floe deploy makes one")),
-    }
+    View::json_or(json, &all(global).await?, |apps| overview(apps).or("No apps; floe deploy makes one"))
 }
 
 /// The section of `floe status`. A script that knows no named app gets the output that it knows.

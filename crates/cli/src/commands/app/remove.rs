@@ -3,7 +3,7 @@
 use super::contents::{Subject, doomed, listing, names, remains};
 use crate::{
     args::{Global, app::RemoveArgs},
-    commands::{other_source, project, release, rollout::confirm, scripts},
+    commands::{other_source, project, release, rollout::confirm},
     output::{self, View},
 };
 use anyhow::ensure;
@@ -31,9 +31,7 @@ pub(super) async fn command(global: &Global, args: &RemoveArgs) -> anyhow::Resul
         doomed(&contents).print();
         ensure!(args.yes || confirm(&format!("Delete app {name:?} with its data?"))?, "cancelled");
         let tokens = super::token::remaining(client, name).await?.when(app.is_named && app.stage.is_empty());
-        if !Subject::App(name).delete(client).await? {
-            scripts::delete_app(client, name, true).await?;
-        }
+        Subject::App(name).delete(client).await?;
         return Ok(stages
             .then(tokens)
             .then(remains(client, &contents, app.is_named && !app.stage.is_empty()))

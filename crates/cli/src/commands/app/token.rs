@@ -5,14 +5,14 @@ use crate::{
     commands::{project, scope},
     output::{self, View},
 };
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use floe_api::{
     ApiClient, ApiError,
     apps::AppStatus,
     route::endpoint,
     types::{AclPolicy, AclToken},
 };
-use floe_model::{Nanos, acl::app_policy, app::STAGE_SEPARATOR, behaviour::Behaviour, stage};
+use floe_model::{Nanos, acl::app_policy, app::STAGE_SEPARATOR, stage};
 use std::collections::BTreeSet;
 
 /// `previews` limits the token to the stages whose names start with it.
@@ -34,10 +34,6 @@ pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos, previews:
          and move its data: see \"Naming an existing app\" in the manual"
     );
     ensure!(app.stage.is_empty(), "the token is for the app and all its stages, but {name:?} is a stage");
-    if client.call(endpoint::UpgradeStatus, &[], &()).await?.value.cluster_version < Behaviour::StageTokens.since() {
-        ensure!(previews.is_none(), "-previews needs all servers to be upgraded, and the upgrade to be final");
-        refuse_lookalikes(client, name).await?;
-    }
     let policy = AclPolicy {
         name: app_policy::name(name, previews),
         description: "Written by floe app token".to_owned(),
@@ -54,20 +50,6 @@ pub(super) async fn command(global: &Global, arg: &AppArg, ttl: Nanos, previews:
         ));
     }
     Ok(View::line(token.secret_id).note(format!("Store this as FLOE_TOKEN. To revoke it: floe acl token delete {}", token.accessor_id)))
-}
-
-/// Earlier servers apply the pattern for stages to every namespace that matches it.
-async fn refuse_lookalikes(client: &ApiClient, app: &str) -> anyhow::Result<()> {
-    let apps = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
-    for namespace in client.call(endpoint::Namespaces, &[("prefix", format!("{app}{STAGE_SEPARATOR}"))], &()).await?.value {
-        if !apps.iter().any(|stage| stage.is_named && stage.namespace == namespace.name) {
-            bail!(
-                "until the upgrade is final, the token would also cover the namespace {:?}, which is no stage of the app",
-                namespace.name
-            );
-        }
-    }
-    Ok(())
 }
 
 /// Names the tokens that outlive a deleted app, if the caller may list them. They would also deploy a new app of that name.

@@ -20,8 +20,6 @@ pub(super) async fn of_nodes(client: &ApiClient) -> anyhow::Result<Vec<String>> 
     match client.call(endpoint::UploadArchitectures, &[], &()).await {
         Ok(response) => Ok(response.value),
         Err(ApiError::Unreachable { .. }) => Ok(Vec::new()),
-        // The cluster is too old for uploads, which the uploader reports.
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
         Err(error) => Err(error).context("read the architectures of the cluster's nodes"),
     }
 }

@@ -2,7 +2,7 @@
 //! input of `floe_admission::placement`.
 
 use super::objects::{Object, ObjectsFile};
-use crate::{commands::reconcile::declared_jobs, output};
+use crate::commands::reconcile::declared_jobs;
 use anyhow::{Context, anyhow, bail, ensure};
 use floe_admission::placement::{self, Declaration, Host};
 use floe_jobspec::{Format, ParseInput};
@@ -41,8 +41,6 @@ pub(super) struct Machine {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Check {
-    /// Whether a finding is an error.
-    is_strict: bool,
     /// The names of all the region's configurations.
     pub(super) machines: Vec<String>,
     /// How many machines may run this configuration.
@@ -91,20 +89,18 @@ pub(super) fn command(file: &Path) -> anyhow::Result<ExitCode> {
     check(&read().with_context(|| format!("read {}", file.display()))?).map(|()| ExitCode::SUCCESS)
 }
 
-/// Fails if a declared object is invalid or, in a new flake, if a job cannot run. An old flake gets warnings.
+/// Fails if a declared object is invalid, or if a job cannot run.
 pub(super) fn check(machines: &Machines) -> anyhow::Result<()> {
     let Some(check) = machines.values().next().map(|machine| &machine.check) else { return Ok(()) };
     let mut declared = Declaration { has_foreign_namespaces: check.has_foreign_namespaces, ..Declaration::default() };
     add_objects(&mut declared, machines)?;
     let lines = findings(declared, machines, check).unwrap_or_else(|error| vec![format!("{error:#}")]);
-    // A flake that asks for more than the old behaviour gets no mere warning.
-    if (check.is_strict || !check.survive.is_empty()) && !lines.is_empty() {
+    if !lines.is_empty() {
         bail!(
             "these jobs cannot run on the declared hosts:\n{}\ncluster.assume in the inventory states what was made by hand",
             lines.join("\n")
         );
     }
-    lines.iter().for_each(|line| output::warning(line));
     Ok(())
 }
 

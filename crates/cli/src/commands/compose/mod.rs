@@ -92,7 +92,6 @@ pub(super) async fn prepare(
     let target = node::Target::choose(client, &draft, &jobs, &running).await?;
     report::refuse(&draft, target.obstacles(&jobs))?;
     facts.guards_on_loopback = target.guards_on_loopback();
-    facts.has_tmpfs_options = target.has_tmpfs_options(client).await?;
     let others = if draft.is_spread { "; services without data or published ports run on any node" } else { "" };
     output::line(format!("Compose project {app:?} on node {}{others}", target.name));
     // Images are looked up in a namespace, so a new one is created on the strength of the draft. A plan borrows another.

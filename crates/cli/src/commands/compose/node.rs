@@ -15,7 +15,6 @@ use floe_compose::Conversion;
 use floe_model::{
     Job, Nanos, Node, NodeStatus, Task,
     app::pinned_node,
-    behaviour::Behaviour,
     container::{
         compose::{COMPOSE_ATTRIBUTE, Compose, MAX_KILL_TIMEOUT_ATTRIBUTE, PEER_NAMES_ATTRIBUTE},
         config_strings,
@@ -39,14 +38,14 @@ fn takes_placements(node: &Node) -> bool {
     node.status == NodeStatus::Ready && node.scheduling_eligibility == SchedulingEligibility::Eligible
 }
 
-/// What the servers tell any token that may deploy; `None` if they are too old for that, or refuse it.
+/// What the servers tell any token that may deploy; `None` if they refuse it, or the namespace does not exist.
 async fn compose_nodes(client: &ApiClient) -> Result<Option<ComposeNodes>, ApiError> {
     nodes_for(client, "").await
 }
 
 async fn nodes_for(client: &ApiClient, app: &str) -> Result<Option<ComposeNodes>, ApiError> {
     match client.call(endpoint::ComposeNodes, &[("app", app.to_owned())], &()).await {
-        Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(None),
+        Err(ApiError::Refused { status: 403 | 404, .. }) => Ok(None),
         response => Ok(Some(response?.value)),
     }
 }
@@ -70,7 +69,7 @@ async fn read_nodes(client: &ApiClient) -> anyhow::Result<Option<(Vec<Node>, Vec
 pub(super) struct Target {
     pub(super) name: String,
     pub(super) architecture: String,
-    /// `None` if the token may not read nodes, and the servers are too old to describe them.
+    /// `None` if the token may not know the nodes.
     node: Option<Node>,
     ingress_nodes: Vec<String>,
     /// The nodes on which a spread project's services may run. Empty for any other project.
@@ -166,7 +165,7 @@ impl Target {
                 client.call(endpoint::UploadArchitectures, &[], &()).await?.value.into_iter().next().context("the cluster has no node")?
             }
         };
-        ensure!(is_listed || !draft.is_spread, "x-floe.spread needs newer servers, or a token that may read nodes");
+        ensure!(is_listed || !draft.is_spread, "x-floe.spread needs a token that may read nodes");
         let is_in_pool = |other: &Node| draft.is_spread && node.as_ref().is_some_and(|node| node.node_pool == other.node_pool);
         let pool = nodes.into_iter().filter(is_in_pool).collect();
         Ok(Self { name, architecture, node, pool, ingress_nodes, neighbours, previous })
@@ -203,20 +202,6 @@ impl Target {
             Some(node) => !node.attributes.contains_key(floe_api::node::NATIVE_ONLY_ATTRIBUTE),
             None => !self.previous.is_empty(),
         }
-    }
-
-    /// Until an upgrade is final, the node may go back to a release that would not start such a task.
-    pub(super) async fn has_tmpfs_options(&self, client: &ApiClient) -> Result<bool, ApiError> {
-        let is_in_use = self.previous.iter().flat_map(tasks).any(|task| task.config.contains_key("tmpfs"));
-        let Some(node) = &self.node else { return Ok(is_in_use) };
-        if !node.attributes.contains_key(floe_api::node::TMPFS_OPTIONS_ATTRIBUTE) {
-            return Ok(false);
-        }
-        let version = match client.call(endpoint::UpgradeStatus, &[], &()).await {
-            Err(ApiError::Refused { .. }) => compose_nodes(client).await?.map(|known| known.cluster_version),
-            status => Some(status?.value.cluster_version),
-        };
-        Ok(version.map_or(is_in_use, |version| version >= Behaviour::TmpfsOptions.since()))
     }
 
     fn has_open_guarded_port(&self, jobs: &[Job]) -> bool {

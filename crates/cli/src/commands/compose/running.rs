@@ -115,7 +115,6 @@ impl Running {
             ensure!(!is_moving, "the volume {} is on its way to another node; deploy when it has arrived", found.volume.name);
         }
         let last = match client.call(endpoint::Release(app.clone()), &[], &()).await {
-            Err(error) if error.is_unsupported() => bail!("a Compose project needs all servers to be upgraded"),
             Err(error) if error.is_not_found() => return Ok(()),
             last => last?.value,
         };

@@ -7,9 +7,9 @@ use super::{
     build::{BuildHost, BuildOptions, Dockerfiles, Store, Transfer, attach_uploads, default_file},
     client, compose, connect,
     generated::Secrets,
-    job, plan, scope, short_form, source,
+    scope, short_form, source,
 };
-use crate::args::{Global, JobFileArgs, JobRunArgs, deploy::DeployArgs};
+use crate::args::{Global, JobFileArgs, deploy::DeployArgs};
 use anyhow::Context;
 use floe_api::{ApiClient, ApiError, releases::ReleaseRequest, route::endpoint};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, sync::Arc};
@@ -88,28 +88,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
             secrets.create().await?.into_iter().for_each(crate::output::line);
         }
         let deploy = release::Deploy { global, client: &client, query: &query, args, missing, secrets: Some(&secrets) };
-        let reason = match deploy.run(&mut sources, &request).await? {
-            release::Attempt::Ended(code) => return Ok(code),
-            release::Attempt::Impossible(reason) => reason,
-        };
-        anyhow::ensure!(global.named_app.is_none(), "a named app needs a release, but {reason}");
-        anyhow::ensure!(!needs_release(args), "-app, -backup, -migrate and -prune need a release, but {reason}");
-        crate::output::warning(&format!("no release is made, because {reason}; the jobs are submitted as by floe job run"));
-        plan::show_all(&client, &sources, args.verbose).await?;
-        release::name_default_limits(sources.iter().map(|source| &source.job));
-        if args.dry_run {
-            return Ok(ExitCode::SUCCESS);
-        }
-        let run = JobRunArgs {
-            file,
-            detach: args.detach,
-            output: false,
-            check_index: None,
-            preserve_counts: args.preserve_counts,
-            eval_priority: 0,
-            verbose: args.verbose,
-        };
-        job::submit_all(&client, sources, &run).await
+        deploy.run(sources, &request).await
     })
 }
 
@@ -151,10 +130,6 @@ fn query(global: &Global, file: &std::path::Path, args: &DeployArgs) -> scope::Q
     query
 }
 
-fn needs_release(args: &DeployArgs) -> bool {
-    args.app.is_some() || args.backup || args.migrate || args.prune || is_compose(args)
-}
-
 fn is_compose(args: &DeployArgs) -> bool {
     args.files.first().map_or_else(|| default_file().is_err() && compose::is_project("".as_ref()), |file| compose::is_project(file))
 }
@@ -169,7 +144,7 @@ fn deploy_project(global: &Global, args: &DeployArgs) -> anyhow::Result<ExitCode
 async fn release_project(global: &Global, client: &ApiClient, project: &compose::Project, args: &DeployArgs) -> anyhow::Result<ExitCode> {
     let file = project.files.first().context("the project has no file")?;
     let query = query(global, file, args);
-    let compose::Prepared { app, mut sources, left_out, uploads } = compose::prepare(global, client, project, &query, args).await?;
+    let compose::Prepared { app, sources, left_out, uploads } = compose::prepare(global, client, project, &query, args).await?;
     // Without pruning, a renamed service would run twice on one volume.
     let request =
         |sources: &[_]| ReleaseRequest { app: app.clone(), prune: true, ..release::request(sources, left_out.clone(), file, args) };
@@ -177,13 +152,8 @@ async fn release_project(global: &Global, client: &ApiClient, project: &compose:
     if !args.dry_run {
         uploads.send(client).await?;
     }
-    let code = match (release::Deploy { global, client, query: &query, args, missing: Vec::new(), secrets: None })
-        .run(&mut sources, &request)
-        .await?
-    {
-        release::Attempt::Impossible(reason) => anyhow::bail!("a Compose project needs a release, but {reason}"),
-        release::Attempt::Ended(code) => code,
-    };
+    let deploy = release::Deploy { global, client, query: &query, args, missing: Vec::new(), secrets: None };
+    let code = deploy.run(sources.clone(), &request).await?;
     if code == ExitCode::SUCCESS && !args.dry_run && !args.detach {
         compose::warn_of_outcome(client, app, &sources).await.context("the release succeeded, but its tasks cannot be read")?;
     }

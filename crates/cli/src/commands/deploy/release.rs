@@ -10,13 +10,13 @@ use crate::{
         plan,
         release::{self, Detail},
         scope::Query,
-        scripts, short_form,
+        short_form,
         source::{Source, job_client},
         unreachable, volume,
     },
-    compat, output,
+    output,
 };
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use floe_api::{
     ApiClient, ApiError,
     releases::{MAX_RELEASE_JOBS, ReleaseRequest, ReleaseResponse},
@@ -24,18 +24,12 @@ use floe_api::{
     types::JobPlanResponse,
 };
 use floe_model::{
-    Job, JobId, Task, behaviour::Behaviour, container::image_setting, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase,
-    release::Release, resources::DEFAULT_MEMORY_MB, secret::UNUSABLE, upload::UploadRef,
+    Job, JobId, Task, container::image_setting, diff::DiffType, ids::DEFAULT_NAMESPACE, phrase::Phrase, release::Release,
+    resources::DEFAULT_MEMORY_MB, secret::UNUSABLE, upload::UploadRef,
 };
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{collections::VecDeque, path::Path, process::ExitCode, time::Duration};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-
-pub(super) enum Attempt {
-    Ended(ExitCode),
-    /// The jobs cannot form a release, for this reason.
-    Impossible(&'static str),
-}
 
 pub(super) fn request(sources: &[Source], left_out: Vec<JobId>, file: &Path, args: &DeployArgs) -> ReleaseRequest {
     ReleaseRequest {
@@ -53,12 +47,18 @@ pub(super) fn request(sources: &[Source], left_out: Vec<JobId>, file: &Path, arg
     }
 }
 
-/// The client for the one namespace and region of all jobs.
-fn common_client(client: &ApiClient, sources: &[Source]) -> Option<ApiClient> {
-    let mut clients = sources.iter().map(|source| job_client(client, &source.job));
+/// The jobs of each namespace and region with its client, in the file's order. Each makes one release.
+fn by_place(client: &ApiClient, sources: Vec<Source>) -> Vec<(ApiClient, Vec<Source>)> {
     let place = |client: &ApiClient| (client.namespace().unwrap_or(DEFAULT_NAMESPACE).to_owned(), client.region().map(str::to_owned));
-    let first = clients.next()?;
-    (clients.all(|other| place(&other) == place(&first)) && sources.iter().all(|source| source.job.multiregion.is_none())).then_some(first)
+    let mut groups = Vec::<(ApiClient, Vec<Source>)>::new();
+    for source in sources {
+        let own = job_client(client, &source.job);
+        match groups.iter_mut().find(|(other, _)| place(other) == place(&own)) {
+            Some((_, group)) => group.push(source),
+            None => groups.push((own, vec![source])),
+        }
+    }
+    groups
 }
 
 fn images(sources: &[Source]) -> impl Iterator<Item = &str> {
@@ -70,7 +70,7 @@ fn is_pushed(image: &str) -> bool {
 }
 
 /// Under Docker a container has no limit, so nobody expects this one.
-pub(super) fn name_default_limits<'j>(jobs: impl Iterator<Item = &'j Job>) {
+fn name_default_limits<'j>(jobs: impl Iterator<Item = &'j Job>) {
     let is_unstated = |task: &Task| {
         task.resources.as_ref().is_none_or(|own| own.memory_mb.is_none() && own.memory_max_mb.is_none())
             && !task.config.contains_key("memory_hard_limit")
@@ -97,27 +97,38 @@ pub(super) struct Deploy<'a> {
 }
 
 impl Deploy<'_> {
-    /// Plans the release of jobs that are built and uploaded, starts it, and follows it.
-    pub(super) async fn run(&self, sources: &mut [Source], request: &dyn Fn(&[Source]) -> ReleaseRequest) -> anyhow::Result<Attempt> {
-        let Self { global, query, args, .. } = *self;
-        let steps = self.steps();
-        let mut attempt = self.attempt(sources, request(sources), &steps).await?;
-        let mut upgraded = None;
-        if let (Attempt::Impossible(_), Some(first), false) = (&attempt, sources.first(), steps.is_empty()) {
-            let client = job_client(self.client, &first.job);
-            upgraded = scripts::provide_volumes(global, &client, &request(sources), sources, query, args).await?;
-            attempt = self.attempt(sources, request(sources), &Vec::new()).await?;
+    /// Plans the releases of jobs that are built and uploaded, and then starts and follows each in turn. A refusal changes nothing.
+    pub(super) async fn run(&self, sources: Vec<Source>, request: &dyn Fn(&[Source]) -> ReleaseRequest) -> anyhow::Result<ExitCode> {
+        let (groups, steps) = (by_place(self.client, sources), self.steps());
+        ensure!(
+            groups.len() == 1 || steps.is_empty(),
+            "-upgrade, -from and upgrade_from need a file with one namespace: split it, or select one namespace's jobs with -job"
+        );
+        let query = [self.query.as_slice(), &steps].concat();
+        let mut plans = VecDeque::new();
+        for (client, sources) in &groups {
+            let request = request(sources);
+            ensure!(
+                sources.len() <= MAX_RELEASE_JOBS && serde_json::to_vec(&request)?.len() <= floe_api::MAX_JOB_BODY_BYTES,
+                "the file is too large for a release, which takes {MAX_RELEASE_JOBS} jobs and {}: split it, or use floe job run",
+                output::bytes(floe_api::MAX_JOB_BODY_BYTES as u64)
+            );
+            let planned = client.call(endpoint::PlanRelease, &query, &request).await.map_err(|error| renamed(error, sources))?.value;
+            plans.push_back((client, sources, request, planned));
         }
-        let is_running = matches!(attempt, Attempt::Ended(ExitCode::SUCCESS)) && !args.dry_run && !args.detach;
-        if is_running {
-            volume::probe_backups(self.client, sources.iter().map(|source| &source.job)).await;
+        while let Some((client, sources, request, planned)) = plans.pop_front() {
+            let code = self.release(client, sources, (&request, &query), &planned).await?;
+            if code != ExitCode::SUCCESS {
+                for (client, ..) in &plans {
+                    output::line(format!("Not deployed: the jobs of namespace {:?}", client.namespace().unwrap_or(DEFAULT_NAMESPACE)));
+                }
+                return Ok(code);
+            }
+            if !self.args.dry_run && !self.args.detach {
+                volume::probe_backups(self.client, sources.iter().map(|source| &source.job)).await;
+            }
         }
-        match upgraded {
-            Some(upgraded) if is_running => upgraded.dump().await,
-            Some(upgraded) => upgraded.advise_dump(),
-            None => {}
-        }
-        Ok(attempt)
+        Ok(ExitCode::SUCCESS)
     }
 
     /// The query that asks for the release's data steps.
@@ -130,48 +141,34 @@ impl Deploy<'_> {
         values.chain(flags).collect()
     }
 
-    /// It prints nothing if it is impossible.
-    async fn attempt(&self, sources: &[Source], request: ReleaseRequest, steps: &Query) -> anyhow::Result<Attempt> {
-        let (args, query) = (self.args, &[self.query.as_slice(), steps].concat());
-        if compat::keeps_old(Behaviour::DeployAsRelease) && request.app.is_empty() && !super::needs_release(args) {
-            return Ok(Attempt::Impossible("FLOE_COMPAT is 0.1.0"));
-        }
-        let Some(client) = &common_client(self.client, sources) else {
-            return Ok(Attempt::Impossible("the file spans several namespaces or regions"));
-        };
-        if sources.len() > MAX_RELEASE_JOBS || serde_json::to_vec(&request)?.len() > floe_api::MAX_JOB_BODY_BYTES {
-            return Ok(Attempt::Impossible("the file is too large for one"));
-        }
-        if args.at.is_some() {
-            crate::commands::failover::check_knows_archives(client).await?;
-        }
-        let planned = match client.call(endpoint::PlanRelease, query, &request).await {
-            Err(error) if error.is_unsupported() => return Ok(Attempt::Impossible("not all servers are upgraded")),
-            planned => planned.map_err(|error| renamed(error, sources))?.value,
-        };
-        if !steps.is_empty() && !planned.runs_steps {
-            return Ok(Attempt::Impossible("not all servers are upgraded"));
-        }
+    async fn release(
+        &self,
+        client: &ApiClient,
+        sources: &[Source],
+        (request, query): (&ReleaseRequest, &Query),
+        planned: &ReleaseResponse,
+    ) -> anyhow::Result<ExitCode> {
+        let args = self.args;
         let mut shown = planned.clone();
         if !args.verbose {
             short_form::rename_plans(&mut shown, sources);
         }
         self.show(client, sources, &shown).await?;
         if args.dry_run {
-            return Ok(Attempt::Ended(ExitCode::SUCCESS));
+            return Ok(ExitCode::SUCCESS);
         }
-        let started = start(client, &request, query, &planned).await?;
+        let started = start(client, request, query, planned).await?;
         let mut report = release::Report::default();
         let release = release::await_data(client, started, &mut report).await?;
         let unchanged: Vec<_> =
             planned.plans.iter().filter(|(_, plan)| !plan::has_changes(plan)).map(|(id, _)| id.as_str().into()).collect();
         let detail = if args.verbose { Detail::Verbose } else { Detail::Brief };
-        Ok(Attempt::Ended(if args.detach {
+        Ok(if args.detach {
             release::way_back(client, &release).await.into_iter().for_each(output::line);
             release::detached(client, &release).finish()
         } else {
             release::follow(client, release, detail, &unchanged, report).await?
-        }))
+        })
     }
 
     /// Prints a plan: its warnings, one line for each job and for the data, and on request the changes of each job.
@@ -252,7 +249,7 @@ async fn start(client: &ApiClient, request: &ReleaseRequest, query: &Query, plan
         patiently(read, |error| output::line(format!("  waiting for the cluster: {error}"))).await.context("nothing was deployed")?;
     };
     let started = response.map_err(|error| match error {
-        ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. } if !error.is_unsupported() => {
+        ApiError::Unreachable { .. } | ApiError::Refused { status: 500.., .. } if !error.is_unknown_route() => {
             anyhow::anyhow!("{error}\nthe release may have started: see {}", release::hint(client, "releases", &planned.release))
         }
         refused => refused.into(),

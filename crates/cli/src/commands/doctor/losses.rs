@@ -4,11 +4,11 @@ use crate::output::{self, View};
 use floe_api::{ApiClient, ApiError, route::endpoint};
 use floe_model::survival::{Effect, MachineLoss, Outage, VolumeLoss};
 
-/// Gives none without a leader, the permission or servers that can predict it. The other checks report the first two.
+/// Gives none without a leader or the permission, which the other checks report.
 pub(super) async fn read(client: &ApiClient) -> Vec<MachineLoss> {
     match client.call(endpoint::MachineLosses, &[], &()).await {
         Ok(all) => all.value,
-        Err(error) if error.is_unsupported() || matches!(error, ApiError::Refused { status: 403 | 500, .. }) => Vec::new(),
+        Err(ApiError::Refused { status: 403 | 500, .. }) => Vec::new(),
         Err(error) => {
             output::warning(&format!("cannot predict the loss of a machine: {error}"));
             Vec::new()

@@ -10,7 +10,7 @@ use floe_api::{
 };
 use floe_model::service::ingress::INGRESS_PORT;
 
-/// Gives no advice on what it cannot read, such as the settings of older servers.
+/// Gives no advice on what it cannot read.
 pub(super) fn missing(cluster: &Cluster) -> impl Iterator<Item = Advice> {
     let all_servers_report = |tag: &str, value: &str| {
         let mut values = cluster.members.iter().flatten().filter_map(|member| member.tags.get(tag)).peekable();

@@ -1,10 +1,9 @@
 //! Builds images with this machine's Docker or Podman.
 
 use super::LocalImage;
-use crate::{args::image::Engine, compat, output};
+use crate::{args::image::Engine, output};
 use anyhow::{Context, ensure};
 use floe_compose::Build;
-use floe_model::behaviour::Behaviour;
 use std::{
     collections::BTreeMap,
     path::Path,
@@ -94,7 +93,7 @@ impl Builder {
         if let Err(error) = untagged {
             output::warning(&format!("the tag {own_tag} was not removed: {error:#}"));
         }
-        if !self.may_emulate && !compat::keeps_old(Behaviour::BuildArchitecture) {
+        if !self.may_emulate {
             image.check_programs().await?;
         }
         image.label = format!("{} in {program}", lasting_tag(build));

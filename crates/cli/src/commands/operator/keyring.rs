@@ -52,10 +52,6 @@ async fn rotate(client: &ApiClient, args: &KeyringRotateArgs) -> anyhow::Result<
     query.extend(args.signing_algorithm.clone().map(|name| ("signing_algorithm", name)));
     let response: KeyringRotateResponse = client.put("/v1/operator/keyring/rotate", &query, &()).await?.value;
     list(std::slice::from_ref(&response.key), args.verbose).print();
-    // Older servers ignore the parameter.
-    if let Some(name) = args.signing_algorithm.as_ref().filter(|name| **name != response.key.signing_algorithm) {
-        bail!("the key was rotated, but the server does not support -signing-algorithm {name}: upgrade all servers, and rotate again");
-    }
     let hint = "re-encrypting data with the new key; older keys show as \"rekeying\" until that is done (floe operator root keyring list)";
     Ok(View::default().note(when(args.full, hint)))
 }

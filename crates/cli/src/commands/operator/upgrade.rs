@@ -3,15 +3,13 @@
 use crate::{
     args::{Global, upgrade::UpgradeCommand},
     commands::{block_on, client},
-    compat,
     output::{self, REGION, View, row, table},
 };
 use floe_api::{
     ApiClient,
     route::endpoint,
-    upgrade::{JoiningVolume, OldBehaviour, UpgradeStatus},
+    upgrade::{JoiningVolume, UpgradeStatus},
 };
-use floe_model::behaviour::Behaviour;
 use std::process::ExitCode;
 
 pub(in crate::commands) fn command(global: &Global, command: &UpgradeCommand) -> anyhow::Result<ExitCode> {
@@ -26,11 +24,9 @@ pub(in crate::commands) fn command(global: &Global, command: &UpgradeCommand) ->
 }
 
 async fn status(client: &ApiClient, json: bool) -> anyhow::Result<View> {
-    let mut status = client.call(endpoint::UpgradeStatus, &[], &()).await?.value;
-    status.old_behaviours.extend(Behaviour::ALL.iter().copied().filter(|row| compat::keeps_old(*row)).map(OldBehaviour::from));
-    View::json_or(json, &status, |status| {
-        describe(status).then(joining_volumes(&status.joining_volumes)).then(old_behaviours(&status.old_behaviours))
-    })
+    let status = client.call(endpoint::UpgradeStatus, &[], &()).await?.value;
+    status.warnings.iter().for_each(|warning| output::warning(warning));
+    View::json_or(json, &status, |status| describe(status).then(joining_volumes(&status.joining_volumes)))
 }
 
 fn joining_volumes(all: &[JoiningVolume]) -> View {
@@ -40,14 +36,6 @@ fn joining_volumes(all: &[JoiningVolume]) -> View {
     });
     let advice = "These are backed up daily once the upgrade is final. To leave one out, give its group: backup { schedule = \"manual\" }";
     rows.titled_if_any("Volumes That Join the Backups").then(View::line(advice).when(!all.is_empty()))
-}
-
-fn old_behaviours(all: &[OldBehaviour]) -> View {
-    let rows = table(["Name", "Scope", "Changed In", "Behaviour"], all, |old| {
-        let scope = if old.jobs == 0 { old.scope.clone() } else { format!("{} ({})", old.scope, old.jobs) };
-        row![old.name, scope, old.since, old.description.replace('`', "")]
-    });
-    rows.titled_if_any("Old Behaviours")
 }
 
 async fn finalize(client: &ApiClient) -> anyhow::Result<View> {

@@ -6,15 +6,15 @@ use crate::{
     output::{self, diff},
 };
 use anyhow::{bail, ensure};
-use floe_api::{ApiClient, ApiError, releases::ReleaseRequest, route::endpoint};
+use floe_api::{ApiError, releases::ReleaseRequest, route::endpoint};
 use floe_model::{
     Job, JobId,
     app::membership::{self, variable_owner},
     declared::Step,
-    release::{RELEASES_SINCE, ReleaseAction},
+    release::ReleaseAction,
 };
 
-/// Has the commit of the flake that declares the jobs. An argument would make an older server's script fail.
+/// Has the commit of the flake that declares the jobs.
 const COMMIT_VARIABLE: &str = "FLOE_DECLARED_COMMIT";
 
 impl Reconciler<'_> {
@@ -55,10 +55,6 @@ impl Reconciler<'_> {
     pub(super) async fn apply(&self, mut steps: Vec<Step>, counts: &mut OutcomeCounts) {
         let mut apps = self.apps();
         apps.retain(|jobs| jobs.iter().any(|job| self.is_in_scope(&job.id)));
-        if self.avoids_releases {
-            // Only a release lets jobs read their app's variable.
-            apps.retain(|jobs| variable_owner(jobs).or(self.named_app()).is_some());
-        }
         let is_in_app = |step: &Step| apps.iter().flatten().any(|job| job.id == *step.id());
         let is_single = |step: &mut Step| !is_in_app(step) && matches!(step, Step::Submit { .. } | Step::Refuse { .. });
         for step in steps.extract_if(.., is_single).collect::<Vec<_>>() {
@@ -68,7 +64,6 @@ impl Reconciler<'_> {
             let mut ids: Vec<JobId> = jobs.iter().map(|job| job.id.clone()).collect();
             match self.release(jobs, &steps, &mut ids, counts).await {
                 Ok(()) => {}
-                Err(error) if error.downcast_ref().is_some_and(ApiError::is_unsupported) => continue,
                 Err(error) => {
                     // The job with the data may be one that is no longer declared.
                     if error.downcast_ref().is_some_and(scope::needs_consent) {
@@ -158,13 +153,5 @@ impl Reconciler<'_> {
             no_retry: true,
             ..ReleaseRequest::default()
         }
-    }
-}
-
-/// Whether the cluster version has no releases. Older servers, and tokens without operator access, cannot tell.
-pub(super) async fn lacks_releases(client: &ApiClient) -> Result<bool, ApiError> {
-    match client.call(endpoint::UpgradeStatus, &[], &()).await {
-        Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(false),
-        response => Ok(response?.value.cluster_version < RELEASES_SINCE),
     }
 }

@@ -9,14 +9,12 @@ use crate::{
         reasons,
         volume::EXIT_INTERRUPTED,
     },
-    compat,
     output::{self, Progress, View},
 };
 use anyhow::Context;
 use floe_api::{ApiClient, ApiError, releases::RepeatRequest, route::endpoint};
 use floe_model::{
     EvalStatus, JobId,
-    behaviour::Behaviour,
     data_step::{DataAction, DataStatus, DataStep},
     release::{Release, ReleaseAction, ReleaseJob, ReleaseStatus, StepStatus},
 };
@@ -75,7 +73,7 @@ pub(in crate::commands) async fn follow(
         if ended.status == ReleaseStatus::Failed {
             cause::last_words(client, &ended).await.into_iter().for_each(output::line);
         }
-        if ended.status == ReleaseStatus::Successful && !compat::keeps_old(Behaviour::UnchangedJobHealth) {
+        if ended.status == ReleaseStatus::Successful {
             return recovery::wait(client, &ended).await.map(exit_code);
         }
         Ok::<_, ApiError>(exit_code(ended.status == ReleaseStatus::Successful))

@@ -29,7 +29,7 @@ use crate::{
     },
     output::{self, View, or_dash, pairs, row, table},
 };
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use floe_api::{ApiClient, releases::RepeatRequest, route::endpoint};
 use floe_model::release::{Release, ReleaseJob, StepStatus};
 use std::{collections::BTreeSet, process::ExitCode};
@@ -94,16 +94,9 @@ pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Re
     let consent = scope::consent(&args.consent);
     output::line(format!("Rolling back app {app:?} in {}", target(global, client)?));
     let request = RepeatRequest { number: args.to.unwrap_or(0), person: person(), dry_run: true };
-    let send = async |request: &RepeatRequest| {
-        if !args.keep_secrets {
-            return Ok(client.call(endpoint::RollBack(app.clone()), &consent, request).await?.value);
-        }
-        match client.call(endpoint::RollBackKeepingSecrets(app.clone()), &consent, request).await {
-            Err(error) if error.is_unsupported() => {
-                bail!("the servers are too old for -keep-secrets: upgrade them, or deploy the earlier commit")
-            }
-            sent => Ok(sent?.value),
-        }
+    let send = async |request: &RepeatRequest| match args.keep_secrets {
+        true => client.call(endpoint::RollBackKeepingSecrets(app.clone()), &consent, request).await.map(|sent| sent.value),
+        false => client.call(endpoint::RollBack(app.clone()), &consent, request).await.map(|sent| sent.value),
     };
     let planned = send(&request).await?;
     let number = planned.release.restores;

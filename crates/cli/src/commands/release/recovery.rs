@@ -46,8 +46,8 @@ pub(super) async fn wait(client: &ApiClient, release: &Release) -> Result<bool, 
 async fn down_jobs(client: &ApiClient, release: &Release) -> Result<Vec<String>, ApiError> {
     let app = match client.call(endpoint::App(release.app.clone()), &[], &()).await {
         Ok(app) if app.value.release == release.number => app.value,
-        Err(error) if !error.is_not_found() && !error.is_unsupported() => return Err(error),
-        // Another release has followed, or the servers have no apps yet.
+        Err(error) if !error.is_not_found() => return Err(error),
+        // Another release has followed, or the app is gone.
         _ => return Ok(Vec::new()),
     };
     let mut down = Vec::new();

@@ -212,10 +212,7 @@ async fn give_up(client: &ApiClient, lost: &VolumeOverview) -> anyhow::Result<()
 async fn apps(client: &ApiClient, loss: &Loss) -> anyhow::Result<View> {
     let started = Instant::now();
     let all = loop {
-        let mut all = match client.in_namespace("*").call(endpoint::Apps, &[], &()).await {
-            Err(error) if error.is_unsupported() => Vec::new(),
-            all => all?.value,
-        };
+        let mut all = client.in_namespace("*").call(endpoint::Apps, &[], &()).await?.value;
         all.retain(|app| loss.jobs.iter().any(|job| job.namespace == app.namespace && app.jobs.iter().any(|own| own.id == job.id)));
         let is_starting = all.iter().flat_map(|app| &app.jobs).any(|job| matches!(job.verdict.health, Health::Starting | Health::Degraded));
         if !is_starting || started.elapsed() > QUIET_TIME {

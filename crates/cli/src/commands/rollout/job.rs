@@ -102,7 +102,7 @@ async fn allocs(client: &ApiClient, args: &JobListing) -> anyhow::Result<View> {
     View::json_or(args.show.json, &allocs, |allocs| crate::commands::job::allocation_table(allocs, args.show.verbose))
 }
 
-/// Fetches the status of a job's dependencies. Skips the request if the job has none, because older servers would refuse it.
+/// Fetches the status of a job's dependencies. Skips the request if the job has none.
 pub(crate) async fn dependencies(client: &ApiClient, job: &Job) -> anyhow::Result<Vec<DependencyStatus>> {
     if job.task_groups.iter().all(|group| group.depends_on.is_empty()) {
         return Ok(Vec::new());

@@ -6,7 +6,6 @@ use super::confirm;
 use crate::{
     args::rollout::{OnError, RestartArgs},
     commands::{monitor::refresh_failing_checks, resolve},
-    compat,
     output::{self, REGION},
 };
 use anyhow::{Context, bail, ensure};
@@ -16,8 +15,7 @@ use floe_api::{
 };
 use floe_model::role::{MemberRole, health_checks};
 use floe_model::{
-    AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, behaviour::Behaviour, phrase::Phrase,
-    service::CheckStatus,
+    AllocClientStatus, AllocDesiredStatus, AllocId, Job, JobType, Nanos, alloc::TaskPhase, phrase::Phrase, service::CheckStatus,
 };
 use health::HealthWait;
 use std::{process::ExitCode, time::Duration};
@@ -112,9 +110,7 @@ async fn restart_batch(client: &ApiClient, job: &Job, batch: &[AllocationListStu
         let restart = async { if args.reschedule { reschedule(client, alloc, args).await } else { restart(client, alloc, args).await } };
         let result = tokio::time::timeout(timeout, restart).await.context("it is not running again").and_then(|result| result);
         let result = match result {
-            Ok(running) if !args.no_health_wait && !compat::keeps_old(Behaviour::RestartHealthWait) => {
-                wait_until_healthy(client, &running).await
-            }
+            Ok(running) if !args.no_health_wait => wait_until_healthy(client, &running).await,
             result => result.map(drop),
         };
         let name = format!("allocation {} ({})", output::id(alloc.id.as_str(), args.verbose), alloc.name);

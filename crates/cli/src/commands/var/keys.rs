@@ -6,7 +6,7 @@ use crate::{
     files::read_stdin,
     output::{self, Progress, View},
 };
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use floe_api::{ApiClient, ApiError, route::endpoint, types::Variable, variable_keys::VariableEdit};
 use floe_model::{deployment::DeploymentStatus, service::ingress::certificate_host};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -55,10 +55,7 @@ fn typed_value(key: &str) -> std::io::Result<String> {
 
 pub(super) async fn edit(client: &ApiClient, path: &str, edit: &VariableEdit, detach: bool) -> anyhow::Result<View> {
     ensure!(certificate_host(path).is_none(), "a certificate and its key are checked together: store both with floe var put");
-    let edited = match client.call(endpoint::EditVariable(path.to_owned()), &[], edit).await {
-        Err(error) if error.is_unsupported() => bail!("not all servers can change single keys yet: upgrade them, or use floe var put"),
-        edited => edited?.value,
-    };
+    let edited = client.call(endpoint::EditVariable(path.to_owned()), &[], edit).await?.value;
     let (verb, unchanged) = if edit.set.is_empty() {
         ("Removed", "has no such key")
     } else {

@@ -8,7 +8,6 @@ use super::{
 use crate::{
     args::{VolumeBackupArgs, VolumeBackupsArgs, VolumeRestoreArgs, VolumeSelectArgs, VolumeWaitArgs},
     commands::connect::namespace_column,
-    compat,
     output::{self, View, or_dash, row, table},
 };
 use anyhow::{Context, ensure};
@@ -17,7 +16,6 @@ use floe_api::{
     route::endpoint,
     types::{VolumeAcceptRequest, VolumeBackupRequest, VolumeOperationDetails, VolumeRestorePart, VolumeRestoreRequest, VolumeSelector},
 };
-use floe_model::behaviour::Behaviour;
 use std::{
     io::{IsTerminal, Write},
     process::ExitCode,
@@ -87,14 +85,11 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         }
         None => args.backup.clone().unwrap_or_default(),
     };
-    if args.at.is_some() {
-        crate::commands::failover::check_knows_archives(client).await?;
-    }
     let query = operation::load_query(args.ignore_errors);
     let mut request = VolumeRestoreRequest {
         volume: selector(first, &args.select),
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
-        only: args.only || (compat::keeps_old(Behaviour::RestoreOfSet) && !args.undo),
+        only: args.only,
         undo: args.undo,
         at: args.at.clone().unwrap_or_default(),
         snapshot_id,

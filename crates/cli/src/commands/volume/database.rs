@@ -67,7 +67,6 @@ pub(super) async fn import(client: &ApiClient, volume: &VolumeSelector, path: &P
     let label = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
     // Without a digest, the servers only check that they could load it.
     match client.import_dump(volume, "").await {
-        Err(error) if error.is_unknown_route() => anyhow::bail!("-file: the servers cannot load a dump from a file yet: upgrade them"),
         checked => drop(checked?),
     }
     let file = open_dump(path).with_context(|| format!("read {label}"))?;
@@ -88,7 +87,6 @@ pub(in crate::commands) async fn probe_backups(client: &ApiClient, jobs: impl In
         let client = crate::commands::source::job_client(client, job);
         match client.call(endpoint::ProbeBackups, &[("job", job.id.to_string())], &()).await {
             Ok(probe) => probe.value.warnings,
-            Err(error) if error.is_unknown_route() => Vec::new(),
             Err(error) => vec![format!("the backups of job {:?} were not probed: {error}", job.id)],
         }
     };

@@ -11,7 +11,7 @@ mod text;
 
 pub(super) use csi::plugin_command;
 pub(super) use database::probe_backups;
-pub(super) use operation::{EXIT_INTERRUPTED, await_restores, follow, load_query, show_scratch_output, started};
+pub(super) use operation::{EXIT_INTERRUPTED, await_restores, show_scratch_output};
 pub(super) use relocate::Moves;
 pub(super) use text::{last_drill, namespace_flag};
 
@@ -155,7 +155,7 @@ async fn is_csi(client: &ApiClient, query: Query<'_>, local: &[VolumeOverview]) 
         return Ok(query.kind == Some(CSI));
     }
     let query = query.name;
-    // Treat errors as "no match": the token may allow only one volume type, and older servers do not support CSI.
+    // Treat errors as "no match": the token may allow only one volume type.
     let found = csi::list(client, &[("prefix", query.to_owned())]).await.unwrap_or_default();
     if found.is_empty() {
         return Ok(false);

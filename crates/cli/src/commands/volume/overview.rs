@@ -16,7 +16,7 @@ use floe_model::{volume::HOST_VOLUME, volume_operation::VolumeKind};
 /// The titles of the [`cells`].
 pub(super) const COLUMNS: [&str; 3] = ["Size", "Last Backup", "Hold"];
 
-/// Lists the volumes of the client's namespace. The list is empty if the servers are too old, or the token has no access to host volumes.
+/// Lists the volumes of the client's namespace. The list is empty if the token has no access to host volumes.
 pub(super) async fn list(client: &ApiClient) -> Result<Vec<VolumeOverview>, ApiError> {
     list_with(client, &[]).await
 }
@@ -29,7 +29,7 @@ pub(super) async fn of_csi_volumes(client: &ApiClient) -> Result<Vec<VolumeOverv
 
 async fn list_with(client: &ApiClient, query: &[(&str, String)]) -> Result<Vec<VolumeOverview>, ApiError> {
     match client.call(endpoint::VolumeOverviews, query, &()).await {
-        Err(ApiError::Refused { status: 403 | 404 | 501, .. }) => Ok(Vec::new()),
+        Err(ApiError::Refused { status: 403, .. }) => Ok(Vec::new()),
         response => Ok(response?.value),
     }
 }

@@ -71,7 +71,7 @@ fn neither_a_stage_nor_another_repository_takes_from_a_project() {
         let second = project("second");
         cluster.sh(&second, "floe deploy").fails(1, &["repository acme/first", "-app", "-take-over deploy"]);
         cluster.sh(&second, "floe deploy -app second").fails(1, &["port 8080 belongs to app"]);
-        cluster.sh(&second, "FLOE_COMPAT=0.4.0 floe deploy -dry-run").fails(0, &["repository acme/first"]);
+        cluster.sh(&second, "FLOE_COMPAT=0.4.0 floe deploy -dry-run").fails(1, &["FLOE_COMPAT is no longer supported"]);
         cluster.sh(&second, "floe deploy -take-over deploy; floe deploy -dry-run").ok();
     });
 }

@@ -254,7 +254,7 @@ fn declared_app_is_released_and_a_failure_is_not_repeated() {
 
 mod slow {
     use super::{Project, Running, eventually, node, world};
-    use crate::{command::run, world::World};
+    use crate::world::World;
 
     /// An app that was healthy, and now crashes while data/crash exists.
     fn crashed(world: &World, restarts: u32) -> Project<'_> {
@@ -305,9 +305,7 @@ mod slow {
             let deploy = Running::start(app.command("deploy"));
             deploy.wait_for("Waiting up to");
             // Its release must not end the wait.
-            let mut script = app.command("deploy");
-            script.env("FLOE_COMPAT", "0.4.0");
-            run(script).ok();
+            app.floe("deploy -detach").ok();
             deploy.wait_for("Down now: web");
 
             std::fs::remove_file(world.dir().join("data/crash")).unwrap();

@@ -166,27 +166,6 @@ fn files_of_every_release_stay_usable() {
     }
 }
 
-#[test]
-fn the_backup_of_a_set_finalizes_a_held_upgrade() {
-    world(|world| {
-        run(world.program("tar", &["-xzf", &format!("{FIXTURES}/d2415432/files.tar.gz"), "-C", world.dir().to_str().unwrap()])).ok();
-        let files = Files::new(world);
-        let builder = files.configure(agent_without_gc(world, "c", &world.dir().join("a.kek")));
-        let agent = builder.static_volume("wal", &world.dir().join("wal")).start();
-        let version = || agent.api().get("/v1/operator/upgrade")["ClusterVersion"].clone();
-        world.floe(&["volume", "backup", "data"]).ok();
-        let names = ["data", "wal"];
-        let job = crate::job::service("db", "echo 1 >/wal/log; echo ready; exec sleep 10000")
-            .group(|g| g["Volumes"] = names.map(|name| (name, json!({ "Type": "host", "Source": name }))).into_iter().collect())
-            .task(|t| t["VolumeMounts"] = json!(names.map(|name| json!({ "Volume": name, "Destination": format!("/{name}") }))));
-        agent.api().wait_output(&agent.api().run_one(&job), "t", "ready");
-        assert_eq!(version(), 14);
-        world.floe(&["volume", "backup", "data"]).ok();
-        assert_eq!(version(), 15);
-        assert_eq!(world.floe(&["volume", "backups", "-json", "wal"]).json().as_array().unwrap().len(), 1);
-    });
-}
-
 mod slow {
     use super::*;
 

@@ -1,4 +1,4 @@
-//! Follows docs/guide/deploy.md with real Nix, sshd and Caddy.
+//! Follows docs/guide/nix-jobs.md with real Nix, sshd and Caddy.
 
 mod django;
 mod packages;
@@ -62,7 +62,7 @@ fn assert_contains(output: &str, expected: &str) {
 #[test]
 fn guide_takes_an_app_from_source_to_https() {
     let nix = nix_programs();
-    let guide = fs::read_to_string(format!("{REPOSITORY}/docs/guide/deploy.md")).unwrap();
+    let guide = fs::read_to_string(format!("{REPOSITORY}/docs/guide/nix-jobs.md")).unwrap();
     world(|world| {
         let (server, _caddy) = start_ingress(world, node(world, "n1", &nix));
         let laptop = Workstation::new(world, &nix);

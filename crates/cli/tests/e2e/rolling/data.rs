@@ -2,7 +2,7 @@
 
 use crate::{
     combinations::{Programs, Row, Trial},
-    command::{FLOE, run},
+    command::FLOE,
     data_dirs::files::older_floe,
     world::world,
 };
@@ -13,9 +13,7 @@ fn after_upgrade(row: &str, test: impl FnOnce(&Trial<'_>) + Send) {
     let row = Row::parse(row).unwrap();
     let programs = Programs::prepare(row);
     world(|world| {
-        // The apps need the short form and Nix tasks with volumes, which came with the same release as failover.
-        let has_features = run(world.program(&older_floe(), &["failover", "status", "-help"])).code == Some(0);
-        let mut trial = Trial::start(world, row, &programs, &if has_features { older_floe() } else { FLOE.to_owned() });
+        let mut trial = Trial::start(world, row, &programs, &older_floe());
         for node in &trial.cluster.nodes {
             assert!(node.agent.terminate().success());
             node.agent.upgrade();

@@ -293,11 +293,7 @@ mod slow {
             let problem = || agent.api().get("/v1/problems").as_array()?.iter().find(|problem| problem["Kind"] == "listen-failed").cloned();
             let cause = eventually("the port is reported", problem)["Cause"].to_string();
             assert!(cause.contains(GATEWAY), "{cause}");
-            for (release, code) in [("", 2), ("0.4.0", 2), ("0.1.0", 0)] {
-                let mut problems = world.command(&["problems"]);
-                problems.env("FLOE_COMPAT", release);
-                assert_eq!(crate::command::run(problems).code, Some(code), "{release}");
-            }
+            world.floe(&["problems"]).fails(2, &[]);
             drop(other);
             // The other server's downtime.
             std::thread::sleep(std::time::Duration::from_secs(40));

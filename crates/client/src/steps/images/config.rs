@@ -13,7 +13,7 @@ use floe_images::{Credentials, Image, ImageConfig, Overrides, PullRequest, Sourc
 use floe_model::{
     AllocId, Allocation, Nanos, Value,
     bind_mount::BindMount,
-    container::{blocks, requirements::VERSION_13_KEYS},
+    container::{blocks, requirements::EXTENDED_KEYS},
     container_network::maps_all_ports,
     disconnect::group_of,
     network::DnsConfig,
@@ -131,7 +131,7 @@ impl Config {
             // Read by [`labels`] for forwarded logs.
             "labels" => {}
             // These are handled in `container`, `engine_mounts`, the network or placement.
-            key if VERSION_13_KEYS.contains(&key) => {}
+            key if EXTENDED_KEYS.contains(&key) => {}
             "compose" | "cap_add" | "cap_drop" | "interactive" | "tty" | "network_mode" | "healthchecks" | "cgroupns" | "security_opt" => {}
             key if Confinement::KEYS.contains(&key) => {}
             _ => return Err("not supported yet".to_owned()),

@@ -18,9 +18,7 @@ use super::{
 use crate::apps::migrations;
 use floe_model::{
     Allocation, Namespace,
-    app::APPS_SINCE,
     backup_policy::Consistency,
-    behaviour::Behaviour,
     role::MemberRole,
     volume_backup::SavedVolume,
     volume_operation::{DataOperation, OperationKind, ReplacedData, VolumeRef},
@@ -78,7 +76,7 @@ pub fn plan(state: &State, namespace: &Namespace, (request, backup): &Part) -> R
     let operation = DataOperation {
         replaced: replaced_by(state, &operation),
         bytes: backup.labels.bytes,
-        migrations: migrations_of(state, namespace, backup),
+        migrations: migrations_of(namespace, backup),
         ..operation
     };
     Ok(Planned { operation, target, current })
@@ -126,9 +124,8 @@ impl Planned {
 }
 
 /// The migrations that a backup has, if it says so. Those of another namespace have other digests.
-fn migrations_of(state: &State, namespace: &Namespace, SavedVolume { labels, .. }: &SavedVolume) -> Option<Vec<String>> {
-    (state.cluster_version() >= APPS_SINCE && !labels.release.is_empty() && *namespace == *labels.namespace)
-        .then(|| labels.migrations.clone())
+fn migrations_of(namespace: &Namespace, SavedVolume { labels, .. }: &SavedVolume) -> Option<Vec<String>> {
+    (!labels.release.is_empty() && *namespace == *labels.namespace).then(|| labels.migrations.clone())
 }
 
 /// What the node is to keep.
@@ -190,9 +187,6 @@ fn check_caught_up(state: &State, volume: &VolumeRef) -> Result<(), PlanError> {
 /// # Errors
 /// If the volumes of the set must match.
 pub fn check_partial_set(state: &State, named: &[Part], unnamed: &[Part], target: &VolumeRef) -> Result<(), PlanError> {
-    if state.keeps_old(Behaviour::WholeSetRestores) && named.iter().all(|(_, backup)| was_requested(state, backup)) {
-        return Ok(());
-    }
     // A backup does not record its commands.
     let has_commands = state.known_volume(&target.key()).is_some_and(|known| {
         known.policy.is_some_and(|block| block.policy.has_commands())
@@ -206,12 +200,6 @@ pub fn check_partial_set(state: &State, named: &[Part], unnamed: &[Part], target
         "nothing was restored: the backup's set would also overwrite {target}. With the same options, run `floe volume restore {named} \
          {unnamed}` for the whole set, or `floe volume restore -only {named}` if the volumes need not match"
     )))
-}
-
-/// Whether `volume backup` made the set for this volume. Before there were sets, that saved the volume alone.
-fn was_requested(state: &State, backup: &SavedVolume) -> bool {
-    let is_of_release = state.releases().flat_map(|release| &release.backups).any(|own| own.snapshot_id == backup.id);
-    !is_of_release && state.data_operation(&backup.labels.operation).is_some_and(|op| !op.is_follower() && op.scheduled_for.is_never())
 }
 
 /// Whether the volume is the copy of an instance that a lower count has removed, which a restore would take over.

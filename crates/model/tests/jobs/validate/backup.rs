@@ -64,7 +64,7 @@ fn a_block_covers_a_csi_volume_that_it_names_or_that_is_alone() {
         assert_eq!(problems(&job), Vec::<String>::new());
         let group = &job.task_groups[0];
         let covered: Vec<_> = group.backup.as_ref().unwrap().covered(group, "").into_iter().map(|volume| volume.name).collect();
-        assert_eq!((covered.join(" "), job.backs_up_csi_volumes()), (expected.to_owned(), expected.contains("pg")));
+        assert_eq!(covered.join(" "), expected);
     }
     let mut device = csi("pg");
     device["AttachmentMode"] = json!("block-device");

@@ -10,7 +10,7 @@ use floe_problems::{
     readiness::{Peer, Readiness},
 };
 use floe_state::{
-    Command, State, Table,
+    State, Table,
     problems::{ProblemChange, ProblemUpdate},
 };
 
@@ -28,10 +28,9 @@ fn readiness<'a>(cluster: &'a Cluster, namespaces: &[&str]) -> Readiness<'a> {
 }
 
 #[test]
-fn pending_recipients_are_stored_from_version_15() {
+fn pending_recipients_are_stored() {
     let mut cluster = Cluster::new(0);
     let change = ProblemChange::KeepFor { receiver: "r".to_owned(), id: enqueue(&mut cluster), pending: vec!["a@b".to_owned()] };
-    assert_eq!(Command::Problems(Box::new(change.clone())).since(), 15);
     cluster.change(change);
     assert_eq!(State::decode(&cluster.world.state.encode()).unwrap().notifications().next().unwrap().pending, ["a@b"]);
     assert!(readiness(&cluster, &[]).obstacle("r").unwrap().contains("holds earlier messages for a@b"));
@@ -70,11 +69,10 @@ fn a_test_fails_while_all_problems_of_its_receiver_are_silenced() {
 }
 
 #[test]
-fn a_test_needs_an_upgraded_leader_and_warns_of_followers_and_filters() {
-    let (cluster, old) = (Cluster::new(0), State::default());
+fn a_test_needs_a_leader_and_warns_of_followers_and_filters() {
+    let cluster = Cluster::new(0);
     let mut ready = readiness(&cluster, &[]);
     assert!(Readiness { has_leader: false, ..ready.clone() }.obstacle("r").unwrap().contains("no leader"));
-    assert!(Readiness { state: &old, ..ready.clone() }.obstacle("r").unwrap().contains("upgraded"));
     let peers = [("a", Some(ready.settings.clone())), ("b", Some([].into())), ("c", None)];
     ready.peers = peers.map(|(name, settings)| Peer { name: name.to_owned(), is_leader: false, settings }).to_vec();
     let warnings = ready.peer_warnings(&["r"]);

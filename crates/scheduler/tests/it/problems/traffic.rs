@@ -8,8 +8,9 @@ use floe_control::traffic::{Judge, Traffic};
 use floe_model::{
     deployment::{AWAITS_REQUESTS, DeploymentStatus},
     problem::Problem,
-    traffic::{LoggedRequest, RequestCounts, Site, TRAFFIC_SINCE, TrafficReport, TrafficRow, UnreachableInstance},
+    traffic::{LoggedRequest, RequestCounts, Site, TrafficReport, TrafficRow, UnreachableInstance},
 };
+use floe_state::versions;
 use floe_state::{Table, problems::MAX_ENDED_PROBLEMS};
 
 /// A site with one instance, and the leader's view of its requests.
@@ -86,7 +87,6 @@ impl Shop {
             );
             self.cluster.observed.traffic = self.traffic.summarize(&state, &nodes, self.clock).into();
             for verdict in self.judge.step(&state, &self.traffic, &[], (self.cluster.world.now, self.clock)) {
-                assert_eq!(verdict.since(), TRAFFIC_SINCE);
                 self.cluster.world.run(verdict);
             }
             titles.extend(self.cluster.titles(1));
@@ -223,9 +223,8 @@ fn runs_pile_up_only_if_they_take_much_longer_than_usual() {
 }
 
 #[test]
-fn traffic_features_and_ended_problems_need_their_cluster_version() {
-    let mut world = World::default();
-    world.run(Command::SetClusterVersion { version: TRAFFIC_SINCE - 1 });
+fn ended_problems_are_kept_from_version_15_up_to_a_limit() {
+    let mut world = World::at(versions::TRAFFIC_SINCE - 1, 0);
     let open_and_end = |world: &mut World, id: &str| {
         for (put, remove) in [(vec![Problem { id: id.to_owned(), ..Problem::default() }], vec![]), (vec![], vec![id.to_owned()])] {
             let update = ProblemUpdate { check_index: world.state.table_index(Table::Problems), put, remove, notify: vec![] };
@@ -234,18 +233,8 @@ fn traffic_features_and_ended_problems_need_their_cluster_version() {
     };
     open_and_end(&mut world, "early");
     world = world.upgraded();
-    assert!(world.state.keeps_old(floe_model::behaviour::Behaviour::RequestLog));
     open_and_end(&mut world, "once");
     (0..MAX_ENDED_PROBLEMS.1 + 5).for_each(|_| open_and_end(&mut world, "flaps"));
     let count = |id: &str| world.state.ended_problems().filter(|problem| problem.id == id).count();
     assert_eq!(["early", "once", "flaps"].map(count), [0, 1, MAX_ENDED_PROBLEMS.1]);
-
-    let mut compressed = shop(1);
-    compressed.task_groups[0].services[0].ingress.get_or_insert_default().compress = true;
-    let mut limited = public_shop();
-    limited.task_groups[0].update.get_or_insert_default().max_success_drop = None;
-    for (job, version) in [(limited, TRAFFIC_SINCE), (compressed, TRAFFIC_SINCE), (public_shop(), 16)] {
-        let request = floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
-        assert_eq!(Command::RegisterJob(request).since(), version);
-    }
 }

@@ -24,7 +24,7 @@ use floe_control::{
 use floe_model::{
     AllocClientStatus::{Complete, Failed, Running},
     Job, JobType,
-    data_step::{DATA_STEPS_SINCE, DataAction, DataStatus},
+    data_step::{DataAction, DataStatus},
     job::PeriodicConfig,
     release::{Release, ReleaseStatus},
     stage::written_volumes,
@@ -120,7 +120,6 @@ fn begin_upgrade_to(w: &mut World, deploy: Deploy) {
     let steps = found.plan(&w.state, &deploy, Rights::default()).unwrap();
     let new = Release { steps, new_volumes: vec![found.place()], ..releases::deploy(&w.state, &deploy).unwrap() };
     let command = Command::from(releases::begin_reviewed(&w.state, new, review(w, &["db15"]).unwrap()).unwrap());
-    assert_eq!(command.since(), DATA_STEPS_SINCE);
     assert_eq!(w.run(command), Outcome::Done);
 }
 

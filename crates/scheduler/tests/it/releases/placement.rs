@@ -12,7 +12,6 @@ use floe_model::{
     canonical::canonicalize,
     child_job::CHILD_JOBS_ATTRIBUTE,
     console::CONSOLE_ATTRIBUTE,
-    data_step::DATA_STEPS_SINCE,
     release::Release,
     service::requirements::SERVICE_HEALTH,
     volume_backup::{RESTIC_ATTRIBUTE, STEPS_ATTRIBUTE},
@@ -69,7 +68,6 @@ fn places(w: &World, deploy: &Deploy) -> String {
 fn begin(w: &mut World, deploy: &Deploy) {
     let new_volumes = placement::place(&w.state, deploy, &[], None, w.now).volumes;
     let change = releases::begin(&w.state, Release { new_volumes, ..releases::deploy(&w.state, deploy).unwrap() }).unwrap();
-    assert_eq!(Command::from(change.clone()).since(), DATA_STEPS_SINCE);
     assert_eq!(w.run(change.into()), Outcome::Done);
 }
 
@@ -206,22 +204,6 @@ fn a_split_volume_is_a_problem_whose_repair_lasts() {
     w.register(&shared("worker"));
     w.process_due_evals();
     assert_eq!((nodes(&w, &["worker"]), problems(&w)), ("n1".to_owned(), vec![]));
-}
-
-#[test]
-fn a_volume_for_the_tasks_user_needs_cluster_version_17() {
-    let since = |job| {
-        let registration =
-            floe_state::command::RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
-        floe_state::Command::RegisterJob(registration).since()
-    };
-    let plain = writer("web", 1, 100, &["uploads"]);
-    let (mut chowned, mut of_package) = (plain.clone(), plain.clone());
-    let mount = json!([{ "type": "volume", "source": "uploads", "target": "/up", "volume_options": { "chown": true } }]);
-    chowned.task_groups[0].tasks[0].config.insert("mount".to_owned(), serde_json::from_value(mount).unwrap());
-    of_package.task_groups[0].tasks[0].driver = "nix".to_owned();
-    assert!(since(plain) < 17);
-    assert_eq!((since(chowned), since(of_package)), (17, 17));
 }
 
 /// A service that mounts the named volume read-only.

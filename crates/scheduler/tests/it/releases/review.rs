@@ -11,10 +11,7 @@ use floe_model::{
     declared::OWNER_KEY,
     service::requirements::SERVICE_HEALTH,
 };
-use floe_state::{
-    apps::{App, AppChange, AppSource},
-    command::CLUSTER_VERSION,
-};
+use floe_state::apps::{App, AppChange, AppSource};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Verdict {
@@ -178,65 +175,63 @@ fn report_tasks(w: &mut World, namespace: &Namespace, healthy: Option<bool>) {
     w.run(Command::UpdateAllocs { updates });
 }
 
-/// A cluster of this build that was created at `version`, after the steps.
-fn after_steps(version: u32, steps: &[&str]) -> World {
-    let mut w = at_cluster_version(0, version).upgraded();
+/// A cluster after the steps.
+fn after_steps(steps: &[&str]) -> World {
+    let mut w = World::default();
     (1..=4).for_each(|i| w.add_node(host(i)));
     steps.iter().for_each(|text| Step::new(text).play(&mut w));
     w
 }
 
-/// The condition; the steps, of which the last is reviewed; its verdicts in a new cluster and in one of version 15; and part of its text.
-type Row<'a> = (&'a str, &'a [&'a str], [Verdict; 2], &'a str);
+/// The condition; the steps, of which the last is reviewed; its verdict; and part of its text.
+type Row<'a> = (&'a str, &'a [&'a str], Verdict, &'a str);
 
 fn check(rows: &[Row<'_>]) {
     let mut wrong = Vec::new();
     for (condition, steps, expected, fragment) in rows {
         let (last, history) = steps.split_last().unwrap();
-        for (version, expected) in [CLUSTER_VERSION, 15].into_iter().zip(expected) {
-            let step = Step::new(last);
-            let (verdict, text) = match step.review(&after_steps(version, history), &step.consent) {
-                Ok(review) if review.warnings.is_empty() => (Accepted, String::new()),
-                Ok(review) => (Warned, review.warnings.join("\n")),
-                Err(refusal) => (Refused, refusal),
-            };
-            if verdict != *expected || (verdict != Accepted && !text.contains(fragment)) {
-                wrong.push(format!("{condition}, created at {version}: {verdict:?} {text}"));
-            }
+        let step = Step::new(last);
+        let (verdict, text) = match step.review(&after_steps(history), &step.consent) {
+            Ok(review) if review.warnings.is_empty() => (Accepted, String::new()),
+            Ok(review) => (Warned, review.warnings.join("\n")),
+            Err(refusal) => (Refused, refusal),
+        };
+        if verdict != *expected || (verdict != Accepted && !text.contains(fragment)) {
+            wrong.push(format!("{condition}: {verdict:?} {text}"));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
-
-const ACCEPTED: [Verdict; 2] = [Accepted; 2];
-const GUESS: [Verdict; 2] = [Warned; 2];
-const FACT: [Verdict; 2] = [Refused, Warned];
-const FAULT: [Verdict; 2] = [Refused; 2];
 
 #[test]
 fn what_becomes_of_an_apps_own_volumes() {
     const DB: &str = "shop | db volume=data:/d service=db";
     const PLACE: &str = "volume \"new\" would take its place";
     check(&[
-        ("unchanged", &[DB, DB], ACCEPTED, ""),
-        ("exchanged_for", &[DB, "shop | db volume=new:/d"], FACT, PLACE),
-        ("exchanged_for an older one", &[DB, "shop | db volume=new:/d", DB], FACT, "the older volume \"data\""),
-        ("goes_to_another_job", &[DB, "shop stop=db | pg volume=data:/d"], ACCEPTED, ""),
-        ("alike_successor by path", &[DB, "shop stop=db | pg volume=new:/d"], FAULT, PLACE),
-        ("alike_successor by service", &[DB, "shop stop=db | pg volume=new:/p service=db"], FAULT, PLACE),
-        ("not is_replaced_unnoticed", &[DB, "shop drop=db | pg volume=new:/d"], FACT, PLACE),
-        ("unlike_successor", &[DB, "shop stop=db | pg volume=new:/p"], [Refused, Accepted], PLACE),
-        ("unlike_successor with files", &[DB, "shop stop=db | pg files=new:/p"], ACCEPTED, ""),
-        ("not ends_now", &[DB, "shop drop=db | pg volume=new:/p"], ACCEPTED, ""),
-        ("stays_mounted", &["shop | db volume=data:/d, cron volume=data:/c", "shop stop=cron | pg volume=new:/p"], ACCEPTED, ""),
-        ("not gained", &["shop | a volume=data:/d, b volume=new:/b", "shop stop=a | c volume=new:/c"], ACCEPTED, ""),
-        ("at_another_path", &[DB, "shop | db volume=data:/p"], FACT, "it would move from \"/d\" to \"/p\""),
-        ("is_dropped_by_its_service", &[DB, "shop | db"], FACT, "would run without it"),
-        ("dropped by a batch job", &["shop | db volume=data:/d, seed batch volume=data:/s", "shop | seed batch"], ACCEPTED, ""),
-        ("dropped files", &["shop | db files=data:/d", "shop | db"], ACCEPTED, ""),
-        ("alike_survivor", &["shop | db volume=data:/d, pg volume=new:/d", "shop stop=db | pg volume=new:/d"], FACT, "only volume \"new\""),
-        ("no successor", &[DB, "shop stop=db | web"], ACCEPTED, ""),
-        ("written_twice", &[DB, "shop drop=db | pg volume=data:/d"], FACT, "would both write"),
+        ("unchanged", &[DB, DB], Accepted, ""),
+        ("exchanged_for", &[DB, "shop | db volume=new:/d"], Refused, PLACE),
+        ("exchanged_for an older one", &[DB, "shop | db volume=new:/d", DB], Refused, "the older volume \"data\""),
+        ("goes_to_another_job", &[DB, "shop stop=db | pg volume=data:/d"], Accepted, ""),
+        ("alike_successor by path", &[DB, "shop stop=db | pg volume=new:/d"], Refused, PLACE),
+        ("alike_successor by service", &[DB, "shop stop=db | pg volume=new:/p service=db"], Refused, PLACE),
+        ("alike_successor of a dropped job", &[DB, "shop drop=db | pg volume=new:/d"], Refused, PLACE),
+        ("unlike_successor", &[DB, "shop stop=db | pg volume=new:/p"], Refused, PLACE),
+        ("unlike_successor with files", &[DB, "shop stop=db | pg files=new:/p"], Accepted, ""),
+        ("not ends_now", &[DB, "shop drop=db | pg volume=new:/p"], Accepted, ""),
+        ("stays_mounted", &["shop | db volume=data:/d, cron volume=data:/c", "shop stop=cron | pg volume=new:/p"], Accepted, ""),
+        ("not gained", &["shop | a volume=data:/d, b volume=new:/b", "shop stop=a | c volume=new:/c"], Accepted, ""),
+        ("at_another_path", &[DB, "shop | db volume=data:/p"], Refused, "it would move from \"/d\" to \"/p\""),
+        ("is_dropped_by_its_service", &[DB, "shop | db"], Refused, "would run without it"),
+        ("dropped by a batch job", &["shop | db volume=data:/d, seed batch volume=data:/s", "shop | seed batch"], Accepted, ""),
+        ("dropped files", &["shop | db files=data:/d", "shop | db"], Accepted, ""),
+        (
+            "alike_survivor",
+            &["shop | db volume=data:/d, pg volume=new:/d", "shop stop=db | pg volume=new:/d"],
+            Refused,
+            "only volume \"new\"",
+        ),
+        ("no successor", &[DB, "shop stop=db | web"], Accepted, ""),
+        ("written_twice", &[DB, "shop drop=db | pg volume=data:/d"], Refused, "would both write"),
     ]);
 }
 
@@ -249,21 +244,21 @@ fn an_app_that_keeps_running_is_no_predecessor() {
     const SITE: &str = "one | one volume=one:/d service=one host=shop.test";
     const WITHOUT: &str = "without volume \"one\" of app \"one\"";
     check(&[
-        ("keeps_running", &[ONE, TWO], GUESS, "which looks alike and keeps running"),
-        ("keeps_running, named", &["one named | db volume=one:/d", "two named | db volume=two:/d"], GUESS, WITHOUT),
-        ("not keeps_running", &[GONE, TWO], FACT, "deploy with -app one"),
-        ("not is_live", &["one | one batch volume=one:/d", TWO], FACT, WITHOUT),
-        ("its URL", &[SITE, "two repository=other | two group=x volume=two:/d service=two host=shop.test"], FAULT, WITHOUT),
-        ("ends by its ID", &[ONE, "two | one volume=two:/d"], FACT, "it would start without"),
-        ("ends by its inventory", &["one | db owner=i volume=one:/d", "one named | db owner=i volume=one:/d"], FAULT, WITHOUT),
-        ("the newest of two", &[GONE, "two stopped | two volume=two:/d", THREE], FACT, "of app \"two\""),
-        ("behind a newer customer", &[GONE, TWO, THREE], FACT, WITHOUT),
-        ("behind a customer that is left", &[GONE, TWO, "three leave=two | three volume=three:/d"], ACCEPTED, ""),
-        ("nothing wanted", &[GONE, "two | two"], ACCEPTED, ""),
-        ("nothing written", &["one stopped | one", TWO], ACCEPTED, ""),
-        ("is_established", &[TWO, GONE, TWO], ACCEPTED, ""),
-        ("is_newer_than_own_data", &["two stopped | two volume=two:/d", GONE, TWO], FACT, WITHOUT),
-        ("not is_newer_than_own_data", &[GONE, "two stopped | two volume=two:/d", TWO], ACCEPTED, ""),
+        ("keeps_running", &[ONE, TWO], Warned, "which looks alike and keeps running"),
+        ("keeps_running, named", &["one named | db volume=one:/d", "two named | db volume=two:/d"], Warned, WITHOUT),
+        ("not keeps_running", &[GONE, TWO], Refused, "deploy with -app one"),
+        ("not is_live", &["one | one batch volume=one:/d", TWO], Refused, WITHOUT),
+        ("its URL", &[SITE, "two repository=other | two group=x volume=two:/d service=two host=shop.test"], Refused, WITHOUT),
+        ("ends by its ID", &[ONE, "two | one volume=two:/d"], Refused, "it would start without"),
+        ("ends by its inventory", &["one | db owner=i volume=one:/d", "one named | db owner=i volume=one:/d"], Refused, WITHOUT),
+        ("the newest of two", &[GONE, "two stopped | two volume=two:/d", THREE], Refused, "of app \"two\""),
+        ("behind a newer customer", &[GONE, TWO, THREE], Refused, WITHOUT),
+        ("behind a customer that is left", &[GONE, TWO, "three leave=two | three volume=three:/d"], Accepted, ""),
+        ("nothing wanted", &[GONE, "two | two"], Accepted, ""),
+        ("nothing written", &["one stopped | one", TWO], Accepted, ""),
+        ("is_established", &[TWO, GONE, TWO], Accepted, ""),
+        ("is_newer_than_own_data", &["two stopped | two volume=two:/d", GONE, TWO], Refused, WITHOUT),
+        ("not is_newer_than_own_data", &[GONE, "two stopped | two volume=two:/d", TWO], Accepted, ""),
     ]);
 }
 
@@ -273,25 +268,25 @@ fn which_apps_look_alike() {
     const NAMED_GONE: &str = "one named stopped | a volume=data:/d";
     const WITHOUT: &str = "without volume \"data\" of app \"one\"";
     check(&[
-        ("is_same_file", &[GONE, "two | x volume=new:/d, y group=b, z group=c"], FACT, WITHOUT),
-        ("is_same_file, named", &[NAMED_GONE, "two named | a volume=new:/d"], FAULT, "first give the volume that name"),
-        ("has_same_shape in most groups", &[GONE, "two | x volume=new:/d, y group=b, z group=z"], FACT, WITHOUT),
-        ("not has_same_shape", &[GONE, "two | x volume=new:/d, y group=y, z group=z"], ACCEPTED, ""),
-        ("a host name", &[GONE, "two | x volume=new:/d service=x host=x.test, y group=b, z group=c"], ACCEPTED, ""),
-        ("not has_same_repository", &[GONE, "two repository=other | x volume=new:/d, y group=b, z group=c"], ACCEPTED, ""),
-        ("one inventory", &["one stopped | a owner=i volume=data:/d", "two | x owner=i volume=new:/d"], ACCEPTED, ""),
-        ("two environments", &[GONE, "one namespace=test | a volume=data:/d, b group=b, c group=c"], ACCEPTED, ""),
-        ("is_namesake", &[NAMED_GONE, "one | x group=x volume=data:/d"], FAULT, "or name the app in its file"),
-        ("not may_have_same_source", &[NAMED_GONE, "one repository=other | a volume=data:/d"], ACCEPTED, ""),
-        ("is_getting_its_name", &[GONE, "one named | x group=x volume=data:/d"], FAULT, "deploy with -from default"),
-        ("is_getting another name", &[GONE, "two named repository= | a volume=data:/d, b group=b, c group=c"], FAULT, WITHOUT),
-        ("not may_precede", &[NAMED_GONE, "one named stage=qa | a volume=data:/d"], ACCEPTED, ""),
-        ("goes_on_with a copy", &[GONE, "one named leave=default/* | a volume=data:/d"], ACCEPTED, ""),
-        ("goes_on_with the volume", &[GONE, "two | x volume=data:/d, y group=b, z group=c"], FACT, "volume \"data\" belongs to app"),
+        ("is_same_file", &[GONE, "two | x volume=new:/d, y group=b, z group=c"], Refused, WITHOUT),
+        ("is_same_file, named", &[NAMED_GONE, "two named | a volume=new:/d"], Refused, "first give the volume that name"),
+        ("has_same_shape in most groups", &[GONE, "two | x volume=new:/d, y group=b, z group=z"], Refused, WITHOUT),
+        ("not has_same_shape", &[GONE, "two | x volume=new:/d, y group=y, z group=z"], Accepted, ""),
+        ("a host name", &[GONE, "two | x volume=new:/d service=x host=x.test, y group=b, z group=c"], Accepted, ""),
+        ("not has_same_repository", &[GONE, "two repository=other | x volume=new:/d, y group=b, z group=c"], Accepted, ""),
+        ("one inventory", &["one stopped | a owner=i volume=data:/d", "two | x owner=i volume=new:/d"], Accepted, ""),
+        ("two environments", &[GONE, "one namespace=test | a volume=data:/d, b group=b, c group=c"], Accepted, ""),
+        ("is_namesake", &[NAMED_GONE, "one | x group=x volume=data:/d"], Refused, "or name the app in its file"),
+        ("not may_have_same_source", &[NAMED_GONE, "one repository=other | a volume=data:/d"], Accepted, ""),
+        ("is_getting_its_name", &[GONE, "one named | x group=x volume=data:/d"], Refused, "deploy with -from default"),
+        ("is_getting another name", &[GONE, "two named repository= | a volume=data:/d, b group=b, c group=c"], Refused, WITHOUT),
+        ("not may_precede", &[NAMED_GONE, "one named stage=qa | a volume=data:/d"], Accepted, ""),
+        ("goes_on_with a copy", &[GONE, "one named leave=default/* | a volume=data:/d"], Accepted, ""),
+        ("goes_on_with the volume", &[GONE, "two | x volume=data:/d, y group=b, z group=c"], Refused, "volume \"data\" belongs to app"),
         (
             "has_copy, not is_established",
             &["one named unhealthy | a volume=data:/d", GONE, "one named leave=default/* | a volume=data:/d"],
-            FAULT,
+            Refused,
             "it would run on its own copy",
         ),
     ]);
@@ -302,14 +297,14 @@ fn a_named_app_follows_plain_jobs_that_end() {
     const NAMED: &str = "shop named | db volume=data:/d, web service=web host=shop.test";
     const WITHOUT: &str = "without volume \"data\" of job \"db\"";
     check(&[
-        ("it keeps running", &["none plain | db volume=data:/d", NAMED], GUESS, WITHOUT),
-        ("not is_live", &["none plain stopped | db volume=data:/d", NAMED], FAULT, WITHOUT),
-        ("takes_url_beside", &["none plain | db volume=data:/d, site service=site host=shop.test", NAMED], FAULT, WITHOUT),
-        ("ends", &["none plain | db owner=i volume=data:/d", "shop named | db owner=i volume=data:/d"], FAULT, WITHOUT),
-        ("a host volume", &["none plain | db static", "shop named | db static"], FAULT, "without volume \"static\""),
-        ("not is_plain", &["none plain stopped | db owner=i volume=data:/d", NAMED], ACCEPTED, ""),
-        ("not may_follow_plain_jobs", &["none plain stopped | db volume=data:/d", "shop namespace=test | db volume=data:/d"], ACCEPTED, ""),
-        ("it is copied", &["none plain stopped | db volume=data:/d", "shop named leave=default/* | db volume=data:/d"], ACCEPTED, ""),
+        ("it keeps running", &["none plain | db volume=data:/d", NAMED], Warned, WITHOUT),
+        ("not is_live", &["none plain stopped | db volume=data:/d", NAMED], Refused, WITHOUT),
+        ("takes_url_beside", &["none plain | db volume=data:/d, site service=site host=shop.test", NAMED], Refused, WITHOUT),
+        ("ends", &["none plain | db owner=i volume=data:/d", "shop named | db owner=i volume=data:/d"], Refused, WITHOUT),
+        ("a host volume", &["none plain | db static", "shop named | db static"], Refused, "without volume \"static\""),
+        ("not is_plain", &["none plain stopped | db owner=i volume=data:/d", NAMED], Accepted, ""),
+        ("not may_follow_plain_jobs", &["none plain stopped | db volume=data:/d", "shop namespace=test | db volume=data:/d"], Accepted, ""),
+        ("it is copied", &["none plain stopped | db volume=data:/d", "shop named leave=default/* | db volume=data:/d"], Accepted, ""),
     ]);
 }
 
@@ -318,13 +313,13 @@ fn a_port_is_refused_only_on_a_node_that_both_jobs_could_get() {
     const ORIGINAL: &str = "mqtt named | mqtt port=1883 dc=dc1";
     const OF_CLASS: &str = "one | one port=1883 class=a";
     check(&[
-        ("a stage", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883"], FAULT, "would take port 1883"),
-        ("a stage in another pool", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883 pool=staging"], ACCEPTED, ""),
-        ("a stage in another datacenter", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883 dc=dc2"], ACCEPTED, ""),
-        ("a stage in all pools", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883 pool=all"], FAULT, "would take port 1883"),
-        ("another app", &[OF_CLASS, "two | two port=1883"], FACT, "port 1883 belongs to app \"one\""),
-        ("another class", &[OF_CLASS, "two | two port=1883 class=b"], ACCEPTED, ""),
-        ("another port", &[OF_CLASS, "two | two port=1884"], ACCEPTED, ""),
+        ("a stage", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883"], Refused, "would take port 1883"),
+        ("a stage in another pool", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883 pool=staging"], Accepted, ""),
+        ("a stage in another datacenter", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883 dc=dc2"], Accepted, ""),
+        ("a stage in all pools", &[ORIGINAL, "mqtt named stage=qa | mqtt port=1883 pool=all"], Refused, "would take port 1883"),
+        ("another app", &[OF_CLASS, "two | two port=1883"], Refused, "port 1883 belongs to app \"one\""),
+        ("another class", &[OF_CLASS, "two | two port=1883 class=b"], Accepted, ""),
+        ("another port", &[OF_CLASS, "two | two port=1884"], Accepted, ""),
     ]);
 }
 
@@ -333,10 +328,10 @@ fn a_shared_service_is_refused_only_if_it_splits_data() {
     const TAKEN: &str = "service \"www\" belongs to app \"blue\"";
     const WITH_DATA: &str = "blue | blue service=www volume=data:/d";
     check(&[
-        ("blue and green", &["blue | blue service=www", "green | green service=www"], GUESS, TAKEN),
-        ("the same data", &[WITH_DATA, "green | green service=www volume=data:/d"], FACT, "belongs to app \"blue\""),
-        ("two databases", &[WITH_DATA, "green repository=other | green service=www volume=new:/d"], FAULT, TAKEN),
-        ("data on one side", &[WITH_DATA, "green | green service=www"], FAULT, TAKEN),
+        ("blue and green", &["blue | blue service=www", "green | green service=www"], Warned, TAKEN),
+        ("the same data", &[WITH_DATA, "green | green service=www volume=data:/d"], Refused, "belongs to app \"blue\""),
+        ("two databases", &[WITH_DATA, "green repository=other | green service=www volume=new:/d"], Refused, TAKEN),
+        ("data on one side", &[WITH_DATA, "green | green service=www"], Refused, TAKEN),
     ]);
 }
 
@@ -345,13 +340,13 @@ fn a_mirror_is_no_other_source() {
     const LAPTOP: &str = "shop root=r commit=c1 | web compose";
     const OTHER: &str = "another source, the repository acme/shop";
     check(&[
-        ("is_mirror", &[LAPTOP, "shop repository=mirrors/acme/shop commit=c2 | web compose"], GUESS, OTHER),
-        ("is_mirror, first", &["shop repository=mirrors/acme/shop | web compose", LAPTOP], GUESS, "mirrors/acme/shop"),
-        ("not is_mirror", &[LAPTOP, "shop repository=mirrors/acme/shop root=x | web compose"], FAULT, OTHER),
-        ("is_shallow_copy", &[LAPTOP, "shop repository=ci/build commit=c1-dirty | web compose"], GUESS, OTHER),
-        ("the original after a copy", &[LAPTOP, "shop repository=ci/build commit=c1 | web compose", LAPTOP], ACCEPTED, ""),
-        ("a fork", &[LAPTOP, "shop repository=team/store root=r commit=c1 | web compose"], FACT, OTHER),
-        ("a shallow fork", &[LAPTOP, "shop repository=team/shop commit=c2 | web compose"], FACT, OTHER),
-        ("is_unrelated", &[LAPTOP, "shop repository=acme/blog commit=c2 | web compose"], FAULT, OTHER),
+        ("is_mirror", &[LAPTOP, "shop repository=mirrors/acme/shop commit=c2 | web compose"], Warned, OTHER),
+        ("is_mirror, first", &["shop repository=mirrors/acme/shop | web compose", LAPTOP], Warned, "mirrors/acme/shop"),
+        ("not is_mirror", &[LAPTOP, "shop repository=mirrors/acme/shop root=x | web compose"], Refused, OTHER),
+        ("is_shallow_copy", &[LAPTOP, "shop repository=ci/build commit=c1-dirty | web compose"], Warned, OTHER),
+        ("the original after a copy", &[LAPTOP, "shop repository=ci/build commit=c1 | web compose", LAPTOP], Accepted, ""),
+        ("a fork", &[LAPTOP, "shop repository=team/store root=r commit=c1 | web compose"], Refused, OTHER),
+        ("a shallow fork", &[LAPTOP, "shop repository=team/shop commit=c2 | web compose"], Refused, OTHER),
+        ("is_unrelated", &[LAPTOP, "shop repository=acme/blog commit=c2 | web compose"], Refused, OTHER),
     ]);
 }

@@ -35,24 +35,24 @@ pub struct World {
 
 impl Default for World {
     fn default() -> Self {
-        Self {
-            state: State::default(),
-            now: Timestamp(1_700_000_000 * SECOND),
-            scheduler: Scheduler::default(),
-            seed: 0,
-            log: String::new(),
-        }
+        Self::at(CLUSTER_VERSION, 0)
     }
 }
 
 impl World {
+    /// A cluster of this version, with `nodes` identical nodes.
+    pub fn at(version: u32, nodes: usize) -> Self {
+        let now = Timestamp(1_700_000_000 * SECOND);
+        let mut world = Self { state: State::default(), now, scheduler: Scheduler::default(), seed: 0, log: String::new() };
+        world.run(Command::SetClusterVersion { version });
+        world.seed = 0;
+        (1..=nodes).for_each(|i| world.add_node(node(i)));
+        world
+    }
+
     /// A cluster with `n` identical nodes `n1`, `n2`, ...
     pub fn with_nodes(n: usize) -> Self {
-        let mut world = World::default();
-        for i in 1..=n {
-            world.add_node(node(i));
-        }
-        world
+        Self::at(CLUSTER_VERSION, n)
     }
 
     pub fn seeded(mut self, seed: u64) -> Self {

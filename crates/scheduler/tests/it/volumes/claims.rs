@@ -9,14 +9,9 @@ use floe_model::{
     data_volume::LOCAL_ATTRIBUTE,
     group::{Affinity, DisconnectStrategy},
     volume::VolumeMount,
-    volume_mark::MARKS_SINCE,
 };
-use floe_state::{
-    Command, State,
-    drain::DrainChange,
-    host_volumes::HostVolumeChange,
-    volume_claims::{DATA_CLAIMS, MAX_RETAINED_CLAIMS},
-};
+use floe_state::versions;
+use floe_state::{Command, State, drain::DrainChange, host_volumes::HostVolumeChange, volume_claims::MAX_RETAINED_CLAIMS};
 
 fn volume_node(i: usize, is_local: bool) -> Node {
     let mut node = with_volume(i, "data");
@@ -72,8 +67,7 @@ fn schedule_and_list_nodes(w: &mut World) -> String {
 
 /// The job runs on `n1`, and `n2` has a volume of the same name.
 fn running_at(version: u32, job: &Job, node: fn(usize) -> Node) -> World {
-    let mut w = World::default();
-    w.run(Command::SetClusterVersion { version });
+    let mut w = World::at(version, 0);
     w.add_node(node(1));
     w.register(job);
     assert_eq!(schedule_and_list_nodes(&mut w), "n1");
@@ -82,7 +76,7 @@ fn running_at(version: u32, job: &Job, node: fn(usize) -> Node) -> World {
 }
 
 fn running(job: &Job) -> World {
-    running_at(DATA_CLAIMS, job, |i| volume_node(i, true))
+    running_at(versions::DATA_CLAIMS, job, |i| volume_node(i, true))
 }
 
 fn update(w: &mut World, job: &Job) -> String {
@@ -208,8 +202,8 @@ fn work_without_local_data_moves() {
     for job in [reader, mounted_read_only, with_lost_after(0)] {
         assert_eq!(drain(&mut running(&job)), "n2");
     }
-    assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| volume_node(i, false))), "n2", "shared storage");
-    assert_eq!(drain(&mut running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"))), "n2", "an older client");
+    assert_eq!(drain(&mut running_at(versions::DATA_CLAIMS, &database(), |i| volume_node(i, false))), "n2", "shared storage");
+    assert_eq!(drain(&mut running_at(versions::DATA_CLAIMS, &database(), |i| with_volume(i, "data"))), "n2", "an older client");
     let mut w = running(&database());
     w.add_node(volume_node(1, false));
     assert_eq!(drain(&mut w), "n2", "declared as shared later");
@@ -229,7 +223,7 @@ fn disconnect_block_allows_moving_only_on_node_loss() {
     assert_eq!(drain(&mut running(&job)), "");
     let mut w = running(&job);
     assert!(warnings(&w, &job).concat().contains("set replace = false"));
-    assert_eq!(warnings(&running_at(DATA_CLAIMS, &job, |i| volume_node(i, false)), &job), [""; 0], "shared storage");
+    assert_eq!(warnings(&running_at(versions::DATA_CLAIMS, &job, |i| volume_node(i, false)), &job), [""; 0], "shared storage");
     assert_eq!(w.find_alloc("web.g[0]").desired_description, "");
     assert_eq!(lose_node(&mut w), "n2");
     assert_eq!(w.find_alloc("web.g[0]").desired_description, "started without the data in host volume \"data\" on node node-1");
@@ -269,14 +263,14 @@ fn released_claim_is_preferred_and_moving_away_warns() {
 #[test]
 fn cluster_version_13_claims_no_data_and_14_claims_what_runs() {
     for job in [database(), named_volume_job()] {
-        let old = || running_at(DATA_CLAIMS - 1, &job, |i| volume_node(i, true));
+        let old = || running_at(versions::DATA_CLAIMS - 1, &job, |i| volume_node(i, true));
         let mut w = old();
         assert_eq!((drain(&mut w).as_str(), w.state.volume_claims().count()), ("n2", 0));
         let mut w = old();
-        w.run(Command::SetClusterVersion { version: DATA_CLAIMS });
+        w.run(Command::SetClusterVersion { version: versions::DATA_CLAIMS });
         assert_eq!(drain(&mut w), "");
     }
-    let mut w = running_at(DATA_CLAIMS, &database(), |i| with_volume(i, "data"));
+    let mut w = running_at(versions::DATA_CLAIMS, &database(), |i| with_volume(i, "data"));
     w.add_node(volume_node(1, true));
     assert_eq!(drain(&mut w), "", "the client was upgraded");
 }
@@ -305,7 +299,7 @@ fn single_writer(id: &str) -> Job {
 
 #[test]
 fn renamed_single_writer_waits_for_the_running_job() {
-    let mut w = running_at(MARKS_SINCE, &single_writer("web"), |i| volume_node(i, true));
+    let mut w = running_at(versions::MARKS_SINCE, &single_writer("web"), |i| volume_node(i, true));
     assert_eq!(update(&mut w, &single_writer("new")), "n1");
     assert!(w.log.contains("stop that job to take it over") && !w.log.contains("claim delete"), "{}", w.log);
     w.deregister("web", false);
@@ -316,7 +310,7 @@ fn renamed_single_writer_waits_for_the_running_job() {
 
 #[test]
 fn other_jobs_start_on_another_node_with_a_warning() {
-    let mut w = running_at(MARKS_SINCE, &database(), |i| volume_node(i, true));
+    let mut w = running_at(versions::MARKS_SINCE, &database(), |i| volume_node(i, true));
     let mut plain = Job { id: "new".into(), ..database() };
     canonicalize(&mut plain);
     assert!(floe_scheduler::volumes::second_writers(&w.state, &plain).unwrap().concat().contains("lacks that job's data"));
@@ -333,7 +327,7 @@ fn other_jobs_start_on_another_node_with_a_warning() {
 fn blocked_canary_names_the_writer_and_keeps_the_claim() {
     let mut job = single_writer("web");
     job.task_groups[0].update.get_or_insert_default().canary = Some(1);
-    let mut w = running_at(MARKS_SINCE, &job, |i| volume_node(i, true));
+    let mut w = running_at(versions::MARKS_SINCE, &job, |i| volume_node(i, true));
     assert_eq!(update(&mut w, &job), "n1");
     assert!(w.log.contains("in use by allocation") && !w.log.contains("claim delete"), "{}", w.log);
 }

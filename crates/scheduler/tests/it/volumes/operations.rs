@@ -10,16 +10,16 @@ use super::{create_volume, placed, volume_job, volume_request, with_volume};
 use crate::support::{World, constraint, key, node, service, with_new_env};
 use floe_model::{
     AllocClientStatus, Job, JobType, Namespace, Nanos, Node, NodeStatus, Timestamp,
-    backup_policy::{BackupPolicy, Consistency, DATABASES_ATTRIBUTE, DATABASES_SINCE, VOLUME_BACKUPS_SINCE},
+    backup_policy::{BackupPolicy, Consistency, DATABASES_ATTRIBUTE},
     data_volume::LOCAL_ATTRIBUTE,
     group::DisconnectStrategy,
     tenancy::NamespaceSpec,
     volume_operation::{DataOperation, HoldReason, OperationKind, OperationPhase, OperationStatus, VolumeKind, VolumeRef},
 };
 use floe_scheduler::volumes::check_target;
+use floe_state::versions;
 use floe_state::{
     Command, Outcome, State,
-    command::RegisterJob,
     drain::DrainChange,
     host_volumes::HostVolumeChange,
     known_volumes::VolumeQuery,
@@ -156,14 +156,7 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, String>, part: &str) {
 }
 
 #[test]
-fn volume_backups_need_cluster_version_14() {
-    let register =
-        |job| Command::RegisterJob(RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None });
-    assert_eq!(VOLUME_BACKUPS_SINCE, 14);
-    assert_eq!(Command::VolumeData(Box::new(DataChange::Release(data(1)))).since(), VOLUME_BACKUPS_SINCE);
-    assert_eq!(register(database()).since(), VOLUME_BACKUPS_SINCE);
-    assert!(register(volume_job(1, false)).since() < VOLUME_BACKUPS_SINCE);
-    // Older servers must see the rows and tables that they know.
+fn a_job_without_backups_keeps_its_digest() {
     assert!(!serde_json::to_string(&volume_job(1, false)).unwrap().contains("Backup"));
     let snapshot = running(&volume_job(1, false)).state.encode();
     for table in ["data_operations", "volume_holds", "volume_statuses", "repository_status", "repository_writers"] {
@@ -451,16 +444,13 @@ fn operations_are_bounded() {
 
 #[test]
 fn dumps_need_an_upgraded_cluster_and_node() {
-    let mut job = database();
-    job.task_groups[0].backup = Some(BackupPolicy { dump: vec!["dump".to_owned()], ..BackupPolicy::default() });
-    let registration = RegisterJob { job: Box::new(job), submission: None, enforce_index: None, eval_priority: None };
-    assert_eq!(Command::RegisterJob(registration).since(), DATABASES_SINCE);
-    for (version, is_upgraded) in [(DATABASES_SINCE - 1, true), (DATABASES_SINCE, false), (DATABASES_SINCE, true)] {
-        let mut w = World::default();
-        w.run(Command::SetClusterVersion { version });
+    for (version, is_upgraded) in
+        [(versions::DATABASES_SINCE - 1, true), (versions::DATABASES_SINCE, false), (versions::DATABASES_SINCE, true)]
+    {
+        let mut w = World::at(version, 0);
         let mut node = data_node(0);
         node.attributes.extend(is_upgraded.then(|| (DATABASES_ATTRIBUTE.to_owned(), "true".to_owned())));
         w.run(Command::RegisterNode { node: Box::new(node) });
-        assert_eq!(w.state.knows_dumps(&data(0)), is_upgraded && version == DATABASES_SINCE);
+        assert_eq!(w.state.knows_dumps(&data(0)), is_upgraded && version == versions::DATABASES_SINCE);
     }
 }

@@ -23,7 +23,7 @@ use floe_model::{
 use floe_scheduler::capacity;
 use floe_state::{
     Command, State, Table,
-    machines::{MachineAction, MachineChange, POOL_SCALING},
+    machines::{MachineAction, MachineChange},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -128,7 +128,6 @@ impl Controller for PoolAutoscaler {
     type Context = Term;
     const NAME: &str = "node-autoscaler";
     const PERIOD: Duration = TICK;
-    const SINCE: u32 = POOL_SCALING;
     const DEADLINE: Duration = DAY;
 
     async fn pass(&mut self, Term { server, .. }: &Term) -> Pass {

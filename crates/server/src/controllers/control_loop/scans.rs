@@ -29,7 +29,7 @@ pub(super) fn nodes(server: Server) -> impl Stream<Item = NodeScan> {
         sleep(TICK.max(previous * PAUSE_FACTOR)).await;
         let mut changes = server.consensus().subscribe(vec![Topic::Table(Table::Nodes)]);
         let (view, now, started) = (server.view(), server.now(), Instant::now());
-        if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected || drain::is_abandoned(&view, node, now)) {
+        if !view.nodes().any(|node| node.drain || node.status == NodeStatus::Disconnected || drain::is_abandoned(node, now)) {
             // Only a node that a drain has left ineligible becomes due without a change. A timeout and a stop need no other handling.
             let _changed = timeout(floe_os::until_tick_at(now.0, IDLE_PAUSE), changes.changed()).await;
             return Some((NodeScan::default(), (server, Duration::ZERO)));

@@ -392,13 +392,11 @@ impl LeaderState {
     /// Adjusts stored timers after a step of the wall clock.
     fn check_clock(&mut self, view: &State, now: Timestamp) {
         let Some(change) = self.wall_clock.tick(view, now, Nanos::from_std(self.started.elapsed())) else { return };
-        let command = change.command(view);
-        let action = if command.is_some() { "adjusting timers" } else { "timers cannot be adjusted until all servers are upgraded" };
         match change {
-            ClockChange::Stepped(by) => tracing::warn!(step_ms = by.as_millis(), "the leader's clock stepped; {action}"),
-            ClockChange::Behind => tracing::warn!("the leader's clock is behind the start of stored timers; {action}"),
+            ClockChange::Stepped(by) => tracing::warn!(step_ms = by.as_millis(), "the leader's clock stepped; adjusting timers"),
+            ClockChange::Behind => tracing::warn!("the leader's clock is behind the start of stored timers; adjusting timers"),
         }
-        command.into_iter().for_each(|command| self.propose(command));
+        self.propose(change.command());
     }
 
     /// Marks nodes as disconnected or down.

@@ -13,7 +13,7 @@ use crate::{
 use floe_api::client::escape;
 use floe_consensus::fault_injection::{self, Bug};
 use floe_model::{
-    problem::{Notification, NotificationStatus, ObjectType, PENDING_RECIPIENTS_SINCE, Problem},
+    problem::{Notification, NotificationStatus, ObjectType, Problem},
     service::ingress::certificate_host,
 };
 use floe_notify::{Attempt, Outbox, Step};
@@ -101,11 +101,7 @@ impl Monitor<'_> {
     }
 
     /// Keeps a message for the `pending` recipients, or removes it if there are none.
-    async fn keep_for(&self, name: &str, id: String, mut pending: Vec<String>) {
-        if !pending.is_empty() && self.server.view().cluster_version() < PENDING_RECIPIENTS_SINCE {
-            tracing::warn!(receiver = name, ?pending, "dropping a notification for some addresses, because not all servers are upgraded");
-            pending.clear();
-        }
+    async fn keep_for(&self, name: &str, id: String, pending: Vec<String>) {
         let receiver = name.to_owned();
         let change =
             if pending.is_empty() { ProblemChange::Dequeue { receiver, id } } else { ProblemChange::KeepFor { receiver, id, pending } };

@@ -8,14 +8,14 @@ pub(crate) mod heartbeat;
 pub(crate) mod probe;
 mod regions;
 
-use super::{Controller, Next, Pass, Term, blocking, idle_unless};
+use super::{Controller, Pass, Term, blocking, idle_unless};
 use crate::core::{
     Environment, Server,
     problems::{Shared, hostnames, tags::faults_tag},
 };
 use floe_admission::{VariableAccess, unusable_secrets};
 use floe_errors::Backoff;
-use floe_model::{Nanos, Timestamp, Variable, problem::PROBLEMS_SINCE};
+use floe_model::{Nanos, Timestamp, Variable};
 use floe_problems::{ExpiredClient, Finding, Machine, Observations, Policy, ServerStatus, SnapshotTarget, Tick, Tracker, find};
 use floe_state::{Command, State, Table, problems::ProblemChange};
 use parking_lot::MutexGuard;
@@ -106,10 +106,6 @@ impl Controller for Checker {
     async fn pass(&mut self, Term { server, env }: &Term) -> Pass {
         let (monitor, state, now, config) = (Monitor { server, env }, server.view(), server.now(), server.notification_config());
         let elapsed = Nanos::from_std(self.previous.replace(Instant::now()).map_or(TICK, |previous| previous.elapsed()));
-        if state.cluster_version() < PROBLEMS_SINCE {
-            monitor.shared().checked_at = Some(Instant::now());
-            return Ok(Next::Idle);
-        }
         let jobs = match self.jobs.take() {
             Some(scan) if !scan.is_outdated(&state) => scan,
             outdated => {

@@ -33,8 +33,6 @@ const MAX_UNSPOOLED_BYTES: usize = 32 << 20;
 const MIN_FREE_BYTES: u64 = 4 * MAX_ARCHIVE_BYTES as u64;
 
 type Archive = Spooled<SpooledTempFile>;
-/// The last step of encoding an archive.
-type Finish = fn(Archive) -> Result<Archive, ArchiveError>;
 
 /// An error while taking a backup.
 #[derive(Debug, thiserror::Error)]
@@ -62,12 +60,12 @@ pub(crate) struct Backup {
 }
 
 /// Takes a backup that includes every acknowledged write. With `is_stale`, uses the local state instead, which may lag but needs no leader.
-pub(crate) async fn save(server: &Server, is_stale: bool, finish: Finish) -> Result<Backup, SaveError> {
+pub(crate) async fn save(server: &Server, is_stale: bool) -> Result<Backup, SaveError> {
     let (state, origin) = capture(server, is_stale).await?;
     let dir = server.consensus().data_dir().path().to_owned();
     // Use a blocking thread, because encoding and compression are slow and must not delay heartbeats.
     let encoded = tokio::task::spawn_blocking(move || {
-        let mut archive = encode(&state, origin, &dir, MAX_UNSPOOLED_BYTES, finish)?;
+        let mut archive = encode(&state, origin, &dir, MAX_UNSPOOLED_BYTES)?;
         let archive = Content { size: archive.size(), sha256: archive.sha256()?, reader: Box::new(archive.into_reader()?) };
         Ok(Backup { archive, index: state.index() })
     });
@@ -75,8 +73,8 @@ pub(crate) async fn save(server: &Server, is_stale: bool, finish: Finish) -> Res
 }
 
 /// Uses a file in `dir` beyond `max_memory`, if that works. A server with a bad disk needs its snapshot most.
-fn encode(state: &State, origin: Origin, dir: &Path, max_memory: usize, finish: Finish) -> Result<Archive, ArchiveError> {
-    let attempt = |origin, max_memory| Spooled::new(state, origin, spooled_tempfile_in(max_memory, dir)).and_then(finish);
+fn encode(state: &State, origin: Origin, dir: &Path, max_memory: usize) -> Result<Archive, ArchiveError> {
+    let attempt = |origin, max_memory| Spooled::new(state, origin, spooled_tempfile_in(max_memory, dir));
     if nix::sys::statvfs::statvfs(dir).is_ok_and(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) >= MIN_FREE_BYTES) {
         match attempt(origin.clone(), max_memory) {
             Err(error @ ArchiveError::Spool(_)) => tracing::warn!(%error, "saving a snapshot from memory"),
@@ -111,7 +109,7 @@ mod tests {
         let (dir, not_a_dir, state) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap(), State::default());
         for dir in [dir.path(), not_a_dir.path(), Path::new("/proc")] {
             let mut bytes = Vec::new();
-            encode(&state, Origin::default(), dir, 1, Spooled::wrap).unwrap().into_reader().unwrap().read_to_end(&mut bytes).unwrap();
+            encode(&state, Origin::default(), dir, 1).unwrap().into_reader().unwrap().read_to_end(&mut bytes).unwrap();
             assert_eq!(bytes, floe_state::archive::encode(&state, Origin::default()).unwrap());
         }
         assert_eq!(dir.path().read_dir().unwrap().count(), 0);

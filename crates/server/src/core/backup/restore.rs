@@ -57,12 +57,6 @@ pub async fn restore(consensus: &Consensus, bytes: Bytes, force: bool) -> Result
 pub async fn restore_in_chunks(consensus: &Consensus, bytes: Bytes, force: bool, chunk_bytes: usize) -> Result<Restored, RestoreError> {
     let cluster_id = consensus.cluster().ok_or(RestoreError::NoCluster)?.to_string();
     let archive = decode_archive(bytes.clone()).await?;
-    if consensus.on_demand_version() == Some(archive.metadata.cluster_version)
-        && let Err(error) = consensus.finalize_upgrade(archive.metadata.cluster_version).await
-    {
-        // The check below refuses the snapshot.
-        tracing::warn!(%error, "failed to finalize the upgrade for a restore");
-    }
     let view = consensus.linearizable().await?;
     check(&archive.metadata, &view, &cluster_id, force).map_err(|reason| ServerError::Refused(reason.into()))?;
     let id = id(consensus.random());

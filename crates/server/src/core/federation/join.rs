@@ -41,7 +41,7 @@ async fn latest_state(server: &Server) -> Result<State, String> {
     let federation = server.federation();
     federation.identity()?;
     let state = server.consensus().linearizable().await.map_err(|error| format!("region {:?}: {error}", federation.region))?;
-    federation.check_supported(&state)?;
+    federation.check_supported()?;
     Ok(state)
 }
 

@@ -25,8 +25,8 @@ use floe_consensus::Consensus;
 use floe_pki::{Credentials, federation::PeerSecret};
 use floe_rpc::Security;
 use floe_state::{
-    Command, State,
-    regions::{REGIONS_SINCE, RegionChange, RegionLink},
+    Command,
+    regions::{RegionChange, RegionLink},
 };
 use parking_lot::Mutex;
 use std::{
@@ -178,10 +178,9 @@ impl Federation {
     }
 
     /// Checks that this region can have links.
-    pub(crate) fn check_supported(&self, state: &State) -> Result<(), String> {
+    pub(crate) fn check_supported(&self) -> Result<(), String> {
         self.identity()?;
-        floe_state::regions::check_region_name(&self.region).map_err(|refusal| refusal.to_string())?;
-        check_cluster_version(&self.region, state.cluster_version())
+        floe_state::regions::check_region_name(&self.region).map_err(|refusal| refusal.to_string())
     }
 }
 
@@ -193,25 +192,5 @@ impl Server {
 
     pub(crate) async fn change_regions(&self, change: RegionChange) -> Result<(), ServerError> {
         self.propose(Command::Regions(Box::new(change))).await.map(drop)
-    }
-}
-
-fn check_cluster_version(region: &str, version: u32) -> Result<(), String> {
-    if version >= REGIONS_SINCE {
-        return Ok(());
-    }
-    Err(format!(
-        "region {region:?} is at cluster version {version}, and links between regions need {REGIONS_SINCE}: upgrade all of its servers"
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cluster_below_version_14_is_refused_by_name() {
-        assert_eq!(check_cluster_version("hel", 14), Ok(()));
-        assert!(check_cluster_version("hel", 13).is_err_and(|error| error.starts_with("region \"hel\" is at cluster version 13")));
     }
 }

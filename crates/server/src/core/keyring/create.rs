@@ -59,7 +59,6 @@ pub(crate) async fn create_root_key(
     let (id, wraps) = (key.id().clone(), keks.wrap(&key).await?);
     let new = NewKey { id: id.clone(), wraps, after, activation };
     let (put, key) = if chosen.is_none() && algorithm.is_default() {
-        // Older servers know only this command.
         (KeyringChange::Put(new), key)
     } else {
         let generate = floe_consensus::executor::blocking(move || (key.generate_signing_key(algorithm), key));

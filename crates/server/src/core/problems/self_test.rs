@@ -2,7 +2,7 @@
 
 use super::{HEARTBEAT, NotificationConfig, Receiver};
 use crate::core::{Environment, Server};
-use floe_api::problems::{NotificationTestDetails, RECEIVERS_TAG, ReceiverResult};
+use floe_api::problems::{NotificationTestDetails, ReceiverResult};
 use floe_model::{
     StringMap,
     problem::{Notification, NotificationStatus},
@@ -37,12 +37,6 @@ fn parse_settings(tags: &StringMap) -> Option<StringMap> {
     Some(entries.map(|(name, fingerprint)| (name.to_owned(), fingerprint.to_owned())).collect())
 }
 
-/// Older servers report only the names of their receivers, so the rest is taken to equal `own`.
-fn assume_settings(tags: &StringMap, own: &StringMap) -> Option<StringMap> {
-    let names: Vec<_> = tags.get(RECEIVERS_TAG)?.split(", ").chain([HEARTBEAT]).collect();
-    Some(own.clone().into_iter().filter(|(name, fingerprint)| names.contains(&name.as_str()) && fingerprint != UNREADABLE).collect())
-}
-
 /// Tests the receivers of this server and the heartbeat, or only the one that is named.
 pub(crate) async fn send_test(server: &Server, env: &dyn Environment, only: Option<&str>) -> NotificationTestDetails {
     let (config, status) = (server.notification_config(), server.consensus().status());
@@ -53,7 +47,7 @@ pub(crate) async fn send_test(server: &Server, env: &dyn Environment, only: Opti
     let peers = status.peers.iter().map(|peer| &peer.server).filter(|peer| peer.id != status.id).map(|peer| Peer {
         name: peer.address.name.clone(),
         is_leader: leader.as_ref() == Some(&peer.id),
-        settings: tags.get(&peer.id).and_then(|tags| parse_settings(tags).or_else(|| assume_settings(tags, &settings))),
+        settings: tags.get(&peer.id).and_then(parse_settings),
     });
     let (state, peers, routes) = (server.view(), peers.collect(), config.receivers.iter().map(|receiver| receiver.route.clone()).collect());
     let readiness = Readiness { state: &state, now: server.now(), has_leader: leader.is_some(), routes, settings, peers };

@@ -5,7 +5,6 @@ use crate::http::{
     page::run_blocking,
     releases::{begin, commit, shown},
     reply::{Failure, Reply},
-    upgrade,
 };
 use floe_api::apps::AppContents;
 use floe_control::{
@@ -14,15 +13,12 @@ use floe_control::{
 };
 use floe_model::{
     acl::{Capability, VariableCapability},
-    data_step::{DATA_STEPS_SINCE, DataStep},
+    data_step::DataStep,
 };
 use floe_state::{State, apps::App, known_volumes::KnownVolume};
 
 /// The app that the request names, with what the caller can see of its contents. For a stage of unnamed apps, it has the stage's name.
 fn select(ctx: &Ctx, state: &State, name: &str) -> Result<(App, Contents), Failure> {
-    if state.cluster_version() < DATA_STEPS_SINCE {
-        return Err(upgrade::not_final("a deletion by the servers"));
-    }
     let namespace = ctx.query.namespace();
     let (app, mut contents) = if is_stage(ctx)? {
         let app = state.app_or_new(&namespace, name);

@@ -14,13 +14,11 @@ use super::{
     blocking::linearizable,
     page::{Key, Order, Row},
     reply::{Failure, Reply},
-    upgrade,
 };
 use floe_control::{apps::check_new_app, releases::rollback_target};
 use floe_model::{
     acl::Capability,
-    app::{self, APPS_SINCE, MAX_NAMESPACE_BYTES, STAGE_SEPARATOR},
-    behaviour::Behaviour,
+    app::{self, MAX_NAMESPACE_BYTES, STAGE_SEPARATOR},
     stage,
 };
 use floe_state::{
@@ -58,9 +56,6 @@ pub(super) async fn read(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
 
 /// The row of a named app in the request's namespace.
 pub(super) fn named(ctx: &Ctx, state: &State, name: &str) -> Result<App, Failure> {
-    if state.cluster_version() < APPS_SINCE {
-        return Err(upgrade::not_final("a named app").with_reason(None));
-    }
     app::check_name(name).map_err(Failure::bad)?;
     let namespace = ctx.query.namespace();
     let stage = namespace.as_str().strip_prefix(&format!("{name}{STAGE_SEPARATOR}"));
@@ -89,7 +84,7 @@ pub(super) async fn create(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
         }
         // A stage copies the app's restrictions, so a token for its stages need not reach production.
         let is_for_stages = ctx.principal.has_permission(|permissions| permissions.names_stage(&name, app.namespace.as_str()));
-        if !is_for_stages || state.keeps_old(Behaviour::StageTokens) {
+        if !is_for_stages {
             ctx.check_capability(&original, Capability::RegisterJob)?;
         }
     }
@@ -101,9 +96,6 @@ pub(super) async fn delete(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
     ctx.check_capability(&namespace, Capability::PurgeJob)?;
     let state = linearizable(ctx.server()?).await?;
     let app = state.app(&namespace, &name).ok_or_else(|| Failure::not_found("app"))?;
-    if state.cluster_version() < APPS_SINCE {
-        return Err(upgrade::not_final("deleting an app").with_reason(None));
-    }
     if ctx.query.flag("dry_run").map_err(Failure::bad)? {
         return Reply::plain(&json!({}));
     }

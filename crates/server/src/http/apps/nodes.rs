@@ -7,7 +7,7 @@ use crate::http::{
 use axum::http::StatusCode;
 use floe_api::apps::ComposeNodes;
 use floe_control::releases::placement;
-use floe_model::{Namespace, Node, acl::Capability, app::STAGE_SEPARATOR, behaviour::Behaviour, service::ingress::INGRESS_PORT};
+use floe_model::{Namespace, Node, acl::Capability, app::STAGE_SEPARATOR, service::ingress::INGRESS_PORT};
 use floe_state::State;
 
 pub(in crate::http) async fn compose_nodes(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -23,7 +23,7 @@ pub(in crate::http) async fn compose_nodes(ctx: &Ctx) -> Result<Reply, Failure> 
         state.nodes().filter(|node| node.attributes.contains_key(INGRESS_PORT)).map(|node| node.name.clone()).collect();
     response.nodes = state.nodes().filter(|node| namespace.allows_pool(&node.node_pool)).map(|node| reduced(node)).collect();
     let (own, app) = (ctx.query.namespace(), ctx.query.get("app").unwrap_or_default());
-    let preferred = if state.keeps_old(Behaviour::DataSteps) { Vec::new() } else { placement::preferred_nodes(&state, &own, app) };
+    let preferred = placement::preferred_nodes(&state, &own, app);
     let now = ctx.server()?.now();
     let ahead = crate::http::page::run_blocking(|| placement::with_awaited_jobs(&state, &own, app, now));
     for node in preferred.into_iter().filter(|node| namespace.allows_pool(&node.node_pool)) {

@@ -6,7 +6,7 @@ use crate::http::{
 };
 use floe_api::apps::SourceComparison;
 use floe_control::apps::{self, Relation};
-use floe_model::{Namespace, acl::Capability, behaviour::Behaviour};
+use floe_model::{Namespace, acl::Capability};
 use floe_state::apps::AppSource;
 
 pub(in crate::http) async fn compare_source(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
@@ -26,7 +26,7 @@ pub(in crate::http) async fn compare_source(ctx: &Ctx, name: String) -> Result<R
         found.is_mirror = relation == Relation::Mirror;
         found.is_declared = relation == Relation::Declared;
         // A stage that has not been deployed may be a fork's preview.
-        found.protects_keys = relation == Relation::Other && app.namespace == namespace && !state.keeps_old(Behaviour::OtherSourceKeys);
+        found.protects_keys = relation == Relation::Other && app.namespace == namespace;
     }
     Reply::read(&found, ctx.meta(state.index())?)
 }

@@ -127,9 +127,6 @@ async fn check(ctx: &Ctx, request: &JobRegisterRequest, submission_id: &str) -> 
     let (key, state) = (register.job.key(), ctx.current_state().await?);
     let is_retry = state.request(&request_id(&register.job, submission_id).id).is_some();
     let command = Command::RegisterJob(register);
-    if command.since() > state.cluster_version() {
-        return Err(Failure::bad(format!("the job needs cluster version {}: finish upgrading the servers", command.since())));
-    }
     let mut trial = state.clone();
     let entry = Entry { stamp: Stamp { now: ctx.server()?.now(), ..Stamp::default() }, command };
     let outcome = trial.apply(state.index() + 1, &entry).outcome;

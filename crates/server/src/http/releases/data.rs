@@ -9,7 +9,6 @@ use crate::{
         Ctx,
         page::run_blocking,
         reply::Failure,
-        upgrade::not_final,
         volume_backups::{self, restore, select::check_mount, start::authorized_set},
     },
 };
@@ -30,7 +29,7 @@ use floe_model::{
     Namespace,
     acl::Capability,
     backup_policy::Consistency,
-    data_step::{DATA_STEPS_SINCE, DataAction, DataStep},
+    data_step::{DataAction, DataStep},
     data_volume::DataVolume,
     release::Release,
     stage::written_volumes,
@@ -73,7 +72,7 @@ impl Prepared {
 }
 
 impl<'q> Asked<'q> {
-    fn read(ctx: &'q Ctx, state: &State) -> Result<Self, Failure> {
+    fn read(ctx: &'q Ctx) -> Result<Self, Failure> {
         let text = |name| ctx.query.get(name).filter(|value| !value.is_empty());
         let flag = |name| ctx.query.flag(name).map_err(Failure::bad);
         let asked = Self {
@@ -81,10 +80,9 @@ impl<'q> Asked<'q> {
             from: text("from").map(Namespace::new),
             creates_volumes: flag("create_volumes")?,
             ignores_errors: flag("ignore_errors")?,
-            at: text("at").map(|at| Ok::<_, Failure>((archive_time(ctx, state, at)?, ctx.server()?.now()))).transpose()?,
+            at: text("at").map(|at| Ok::<_, Failure>((archive_time(ctx, at)?, ctx.server()?.now()))).transpose()?,
         };
         match &asked.from {
-            _ if asked.has_steps() && state.cluster_version() < DATA_STEPS_SINCE => Err(not_final("a release with data steps")),
             Some(from) if *from == "*" => Err(Failure::bad("-from names one namespace")),
             _ if asked.at.is_some() && asked.upgrade.is_some() => Err(Failure::bad("-at and -upgrade need a deploy each")),
             None if asked.at.is_some() => Err(Failure::bad("-at is for -from")),
@@ -134,9 +132,6 @@ fn place(
     made: &[(DataVolume, Content)],
     upgraded: Option<VolumeRef>,
 ) -> Result<Prepared, Failure> {
-    if state.cluster_version() < DATA_STEPS_SINCE {
-        return Ok(Prepared::default());
-    }
     let now = ctx.server()?.now();
     let placement::Placement { mut volumes, warnings } = run_blocking(|| placement::place(state, deploy, made, upgraded.as_ref(), now));
     volumes.extend(upgraded);
@@ -145,7 +140,7 @@ fn place(
 
 /// Where the new volumes would go. A plan reads no repository, and needs none of the permissions of the steps.
 pub(super) fn preview(ctx: &Ctx, state: &State, deploy: &Deploy) -> Result<Prepared, Failure> {
-    let asked = Asked::read(ctx, state)?;
+    let asked = Asked::read(ctx)?;
     if let Some(busy) = busy(state, deploy) {
         return Ok(Prepared { new_volumes: busy.new_volumes.clone(), ..Prepared::default() });
     }
@@ -174,7 +169,7 @@ pub(super) fn with_planned_volumes(ctx: &Ctx, mut state: State, release: &Releas
 
 /// Plans and authorizes the steps of a deploy.
 pub(super) async fn prepare(ctx: &Ctx, state: &State, deploy: &Deploy) -> Result<Prepared, Failure> {
-    let asked = Asked::read(ctx, state)?;
+    let asked = Asked::read(ctx)?;
     if busy(state, deploy).is_some() {
         return Ok(Prepared { is_deferred: asked.has_steps(), ..Prepared::default() });
     }
@@ -264,7 +259,7 @@ async fn copies_for_stage(
 
 /// Fails if the app could not bring its volumes along from the namespace that the request names, and the caller may know why.
 pub(super) fn check_originals(ctx: &Ctx, state: &State, deploy: &Deploy) -> Result<(), Failure> {
-    let asked = Asked::read(ctx, state)?;
+    let asked = Asked::read(ctx)?;
     let from = asked.from.filter(|from| !asked.creates_volumes && ctx.check_capability(from, Capability::HostVolumeRead).is_ok());
     from.map_or(Ok(()), |from| originals(state, deploy, &from).map(drop))
 }

@@ -25,7 +25,6 @@ use floe_model::{
     Job, JobId, JobKey, JobType, Namespace,
     app::membership,
     canonical::canonicalize,
-    data_step::DATA_STEPS_SINCE,
     release::{self, Release, ReleaseBackup, ReleaseStatus},
     volume_operation::VolumeRef,
     wire::Decoded,
@@ -116,9 +115,9 @@ pub(in crate::http) async fn plan(ctx: &Ctx) -> Result<Reply, Failure> {
     let jobs: Vec<_> = release.specs().collect();
     let mut warnings = [admitted.warnings, prepared.warnings, image_files::warnings(&transfers)].concat();
     warnings.extend(placement::splits(&state, &jobs).iter().map(|split| format!("{split}, so neither sees the other's files")));
-    let (volumes, runs_steps) = (placement::present(&state, &jobs), state.cluster_version() >= DATA_STEPS_SINCE);
+    let volumes = placement::present(&state, &jobs);
     let state = data::with_planned_volumes(ctx, state, &release)?;
-    Reply::plain(&ReleaseResponse { is_existing, volumes, runs_steps, ..preview(ctx, state, &release, warnings).await? })
+    Reply::plain(&ReleaseResponse { is_existing, volumes, runs_steps: true, ..preview(ctx, state, &release, warnings).await? })
 }
 
 /// A deploy, before or after the admission of its jobs.

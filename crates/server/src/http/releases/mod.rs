@@ -18,10 +18,7 @@ use crate::core::{
 };
 use axum::http::StatusCode;
 use floe_admission::Operation;
-use floe_api::{
-    Reason,
-    releases::{ReleaseResponse, RepeatRequest},
-};
+use floe_api::releases::{ReleaseResponse, RepeatRequest};
 use floe_control::{
     apps::{
         self, Consent, Intent, Review,
@@ -33,7 +30,7 @@ use floe_model::{
     Job, Namespace,
     acl::Capability,
     data_volume::DataVolume,
-    release::{JobRelease, RELEASES_SINCE, Release, ReleaseAction, ReleaseStatus, StepStatus::Skipped},
+    release::{JobRelease, Release, ReleaseAction, ReleaseStatus, StepStatus::Skipped},
 };
 use floe_scheduler::volumes::{data_left_by_upgrade, second_writers};
 use floe_state::{
@@ -235,14 +232,10 @@ fn last_deploy<'s>(state: &'s State, of: &Release) -> Option<&'s Release> {
     state.releases_of(&of.namespace, &of.app).map(|release| &**release).find(|release| release.restores == 0)
 }
 
-/// The request's namespace, in a cluster that has releases.
+/// The request's namespace.
 fn namespace(ctx: &Ctx) -> Result<Namespace, Failure> {
     let namespace = ctx.query.namespace();
     ctx.check_namespace(&namespace)?;
-    let server = ctx.server()?;
-    if server.consensus().on_demand_version().is_none() && (1..RELEASES_SINCE).contains(&server.view().cluster_version()) {
-        return Err(Failure::bad("releases need all servers to be upgraded").with_reason(Some(Reason::AheadOfCluster)));
-    }
     if namespace == "*" { Err(Failure::bad("name one namespace instead of \"*\"")) } else { Ok(namespace) }
 }
 

@@ -25,7 +25,7 @@ use floe_control::volumes::{
 use floe_model::{
     Job, JobId, JobKey, Namespace,
     acl::Capability,
-    backup_policy::{CSI_BACKUPS_SINCE, Consistency, Database, PROBES_ATTRIBUTE},
+    backup_policy::{Consistency, Database, PROBES_ATTRIBUTE},
     ids::short,
     release::JobRelease,
     volume_operation::DataOperation,
@@ -90,9 +90,6 @@ pub(in crate::http) async fn dump_for_upgrade(ctx: &Ctx) -> Result<Reply, Failur
     let (request, namespace, state) = begin::<VolumeUpgradeDumpRequest>(ctx, |request| &request.volume).await?;
     if ctx.is_retry(&state) {
         return submit(ctx, vec![DataOperation::default()], &[]).await;
-    }
-    if state.cluster_version() < CSI_BACKUPS_SINCE {
-        return Err(crate::http::upgrade::not_final("a dump by another image"));
     }
     let job = admit(ctx, &state, &namespace, request.job.clone(), &request.app)?;
     let known = select::volume(&state, &namespace, &request.volume, false)?;

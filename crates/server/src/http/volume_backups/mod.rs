@@ -25,7 +25,6 @@ use floe_api::{
 use floe_control::volumes::schedule::{Maintenance, next_check};
 use floe_model::{
     Namespace,
-    backup_policy::VOLUME_BACKUPS_SINCE,
     volume_operation::{DataOperation, VolumeKey},
 };
 use floe_restic::{BackupState, Listing, SavedVolume, volume_backups};
@@ -56,16 +55,6 @@ impl Row for Arc<DataOperation> {
 /// Whether the query parameter `name` is absent or equals `value`.
 fn selects(ctx: &Ctx, name: &str, value: &str) -> bool {
     ctx.query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value)
-}
-
-fn require_version(state: &State) -> Result<(), Failure> {
-    if state.cluster_version() >= VOLUME_BACKUPS_SINCE {
-        return Ok(());
-    }
-    Err(Failure::bad(format!(
-        "volume backups, restores and moves need cluster version {VOLUME_BACKUPS_SINCE}, and the cluster has {}: upgrade all servers first",
-        state.cluster_version()
-    )))
 }
 
 fn repository_failure(message: String) -> Failure {
@@ -217,7 +206,6 @@ pub(super) async fn check(ctx: &Ctx) -> Result<Reply, Failure> {
         return Ok(reply);
     }
     let (server, is_full) = (ctx.server()?, ctx.query.flag("full").map_err(Failure::bad)?);
-    require_version(&server.view())?;
     ensure_initialized(server, &configured(server).map_err(Failure::bad)?).await.map_err(repository_failure)?;
     let status = server.view().repository_status().cloned().unwrap_or_default();
     server.backups().request(if is_full { Maintenance::Check(100) } else { next_check(&status) });
@@ -229,7 +217,6 @@ pub(super) async fn prune(ctx: &Ctx) -> Result<Reply, Failure> {
         return Ok(reply);
     }
     let server = ctx.server()?;
-    require_version(&server.view())?;
     configured(server).map_err(Failure::bad)?;
     server.backups().request(Maintenance::Prune);
     repository_status(ctx).await

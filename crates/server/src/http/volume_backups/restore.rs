@@ -27,7 +27,6 @@ use floe_control::volumes::{
 use floe_model::{
     Namespace, Timestamp,
     acl::Capability,
-    failover::FAILOVER_SINCE,
     volume_operation::{DataOperation, VolumeRef},
 };
 use floe_restic::SavedVolume;
@@ -89,10 +88,7 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
 }
 
 /// The time that `At` or the query parameter `at` names; unset for the archive's end.
-pub(in crate::http) fn archive_time(ctx: &Ctx, state: &State, text: &str) -> Result<Timestamp, Failure> {
-    if state.cluster_version() < FAILOVER_SINCE {
-        return Err(crate::http::upgrade::not_final("a restore from an archive"));
-    }
+pub(in crate::http) fn archive_time(ctx: &Ctx, text: &str) -> Result<Timestamp, Failure> {
     if text == "latest" {
         return Ok(Timestamp::NEVER);
     }
@@ -112,7 +108,7 @@ fn from_archive(
     if !request.snapshot_id.is_empty() || !request.together.is_empty() {
         return Err(Failure::bad("-at restores one volume from its archive, and takes no backup ID"));
     }
-    let (time, now) = (archive_time(ctx, state, &request.at)?, ctx.server()?.now());
+    let (time, now) = (archive_time(ctx, &request.at)?, ctx.server()?.now());
     let wanted = wish(request, &request.volume, "");
     let backup = match select::volume(state, source, &request.volume, false) {
         Ok(known) => restore::archive::stand_in(state, &known.volume),

@@ -25,7 +25,6 @@ impl From<PlanError> for Failure {
             PlanError::Invalid(text) => Failure::bad(text),
             PlanError::NotFound(text) => Failure::text(StatusCode::NOT_FOUND, text),
             PlanError::Refused(refusal) => refused(refusal),
-            PlanError::NotFinal(feature) => crate::http::upgrade::not_final(feature),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Starts backups and moves, and deletes the copies that moves leave behind.
 
-use super::{require_version, select, views};
+use super::{select, views};
 use crate::{
     core::{
         Server, ServerError,
         host_volumes::{remove, specification},
         volume_operations::{
-            backup_of, dump_kind, propose, repository,
+            backup_of, propose, repository,
             steps::{capable_node, run_once},
             with_rest_of_set,
         },
@@ -14,7 +14,7 @@ use crate::{
     http::{
         Agent, Ctx,
         reply::{Failure, Reply},
-        upgrade, volume_reports,
+        volume_reports,
         volumes::run_detached,
     },
 };
@@ -28,7 +28,6 @@ use floe_model::{
     Namespace,
     acl::Capability,
     backup_policy::{BackupPolicy, Consistency},
-    behaviour::Behaviour,
     data_volume::is_local,
     volume_operation::{DataOperation, OperationKind, VolumeKind, VolumeRef},
 };
@@ -56,7 +55,6 @@ pub(super) async fn begin<T: DeserializeOwned>(ctx: &Ctx, volume: fn(&T) -> &Vol
         return Err(Failure::bad(format!("unknown field {field}")));
     }
     let state = volume_reports::wait(ctx.server()?).await?;
-    require_version(&state)?;
     let name = volume(&decoded.value).name.clone();
     let state = await_scheduled_backup(ctx.server()?, state, &namespace, &name).await;
     Ok((decoded.value, namespace, state))
@@ -127,15 +125,7 @@ pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {
     if !request.consistency.is_empty() {
         operation.consistency = request.consistency.parse().map_err(|error| Failure::bad(format!("Consistency: {error}")))?;
     }
-    let operations = match authorized_set(ctx, &state, &namespace, operation.clone()) {
-        // A token from before sets has the rights for one volume.
-        Err(_) if state.keeps_old(Behaviour::WholeSetBackups) => {
-            authorize(ctx, &namespace, &operation)?;
-            "the token may not mount the group's other volumes, so only this one is saved".clone_into(&mut operation.warning);
-            vec![DataOperation { dump: dump_kind(&state, &operation).unwrap_or_default(), ..operation.clone() }]
-        }
-        set => set?,
-    };
+    let operations = authorized_set(ctx, &state, &namespace, operation.clone())?;
     if let Some(reply) = join(ctx, &state, &operation, &[]) {
         return reply;
     }
@@ -153,7 +143,7 @@ pub(in crate::http) fn authorized_set(
     namespace: &Namespace,
     first: DataOperation,
 ) -> Result<Vec<DataOperation>, Failure> {
-    let operations = with_rest_of_set(upgrade::raised_state(ctx, state).as_ref().unwrap_or(state), first);
+    let operations = with_rest_of_set(state, first);
     operations.iter().try_for_each(|member| authorize(ctx, namespace, member))?;
     Ok(operations)
 }

@@ -2,15 +2,15 @@
 //!
 //! A host name belongs to one namespace, and each of its paths to one service, which several jobs may provide.
 
+use crate::versions;
 use crate::{State, apply::writer::Writer, rollout::RolloutRefusal};
 use floe_model::{
     AllocDesiredStatus, Job,
-    app::APPS_SINCE,
     service::{
         Service,
         ingress::{self, wildcard_of},
         requirements::group_services,
-        routes::{self, INGRESS_ROUTES_SINCE, route_name},
+        routes::{self, route_name},
     },
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +109,7 @@ fn revert_target(state: &State, job: &Job) -> Option<std::sync::Arc<Job>> {
 impl Writer<'_> {
     /// Refuses a job that declares a route reserved by another job.
     pub(in crate::apply) fn refuse_claimed_hostname(&self, job: &Job) -> Result<(), RolloutRefusal> {
-        if self.state.cluster_version() < INGRESS_ROUTES_SINCE {
+        if self.state.cluster_version() < versions::INGRESS_ROUTES_SINCE {
             return self.refuse_claimed_hostname_legacy(job);
         }
         let requested = RequestedRoutes::of(job)?;
@@ -127,7 +127,7 @@ impl Writer<'_> {
             let Some(owner) = alloc.job.as_deref().filter(|owner| is_other(owner)) else { continue };
             let is_serving = alloc.desired_status == AllocDesiredStatus::Run || self.state.awaits_successor(alloc);
             // A release stops a job, and submits it under its new name, in one entry.
-            let is_replaced = self.state.cluster_version() >= APPS_SINCE
+            let is_replaced = self.state.cluster_version() >= versions::APPS_SINCE
                 && owner.namespace == job.namespace
                 && self.state.job(&owner.key()).is_some_and(|stored| stored.stop && stored.app().is_some());
             if is_serving && !is_replaced && checked.insert((std::ptr::from_ref(owner), &alloc.task_group)) {

@@ -9,13 +9,11 @@ use super::{
     tools::{self, nix},
 };
 use crate::commands::cluster::remote::{Login, Remote, ssh_options};
-use crate::compat;
 use anyhow::{Context, anyhow, bail, ensure};
 use floe_inventory::{
     Host,
     machine::{check_installer, check_space},
 };
-use floe_model::behaviour::Behaviour;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -136,10 +134,6 @@ impl Installation<'_> {
 
 /// The nixos-anywhere of the nixpkgs in the flake's lock file.
 fn default_installer() -> Command {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if compat::keeps_old(Behaviour::PinnedInstaller) && std::env::split_paths(&path).any(|dir| dir.join("nixos-anywhere").is_file()) {
-        return Command::new("nixos-anywhere");
-    }
     let mut nix = nix();
     nix.args(["run", "--inputs-from", ".", "nixpkgs#nixos-anywhere", "--"]);
     nix

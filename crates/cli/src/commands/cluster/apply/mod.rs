@@ -209,7 +209,7 @@ impl Apply<'_> {
         // A skipped host has not been confirmed.
         if !prepared.is_first_start && self.hosts.len() == self.project.declared.hosts.len() {
             let is_upgrade = prepared.machines.values().any(|machine| machine.facts.upgrades_server(&machine.target));
-            if is_upgrade || self.api.upgrade_status()?.is_some_and(|status| status.can_finalize()) {
+            if is_upgrade || self.api.upgrade_status()?.can_finalize() {
                 steps.push(Step::Finalize);
             }
         }

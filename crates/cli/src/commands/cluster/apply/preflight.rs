@@ -10,14 +10,13 @@ use crate::{
         remote::{KeyMatch, Remote, on_each},
         secrets,
     },
-    compat, output,
+    output,
 };
 use anyhow::{Context, bail, ensure};
 use floe_inventory::{
     Host,
     machine::{self, Findings, Hardware, PERSISTENT_PATHS, Requirements},
 };
-use floe_model::behaviour::Behaviour;
 use std::collections::BTreeMap;
 
 /// A host whose machine fits its configuration.
@@ -135,7 +134,7 @@ fn check_login(host: &Host, needs: &Requirements, found: &mut Findings) -> anyho
     let has_other_logins = needs.has_other_logins || keys.iter().any(|key| key.contains("cert-authority"));
     match Remote(host).login().match_keys(keys)? {
         KeyMatch::Offered => {}
-        KeyMatch::Other(key) if !has_other_logins && !compat::keeps_old(Behaviour::SshKeyCheck) => found.errors.push(format!(
+        KeyMatch::Other(key) if !has_other_logins => found.errors.push(format!(
             "the installed system would not accept the SSH key {key:?}, with which you log in: add its public key to {option}"
         )),
         KeyMatch::Other(_) | KeyMatch::Unknown => {

@@ -235,8 +235,7 @@ impl StepRunner<'_> {
                 if !is_server {
                     api.write("PUT", &format!("/v1/operator/node/{id}/revoke"), &())?;
                 }
-                // Ignore errors, because older servers cannot purge nodes. The node then stays listed as down, and the next run removes it
-                // again.
+                // After an error the node stays listed as down, and the next run removes it again.
                 let _ = api.write("PUT", &format!("/v1/node/{id}/purge"), &());
             }
             Ok(())
@@ -246,8 +245,8 @@ impl StepRunner<'_> {
     fn finalize(&self) -> anyhow::Result<()> {
         let api = &self.apply.api;
         let finalize = || match api.upgrade_status()? {
-            Some(status) if status.can_finalize() => api.write("PUT", "/v1/operator/upgrade/finalize", &()),
-            Some(status) if !status.outdated_servers.is_empty() => {
+            status if status.can_finalize() => api.write("PUT", "/v1/operator/upgrade/finalize", &()),
+            status if !status.outdated_servers.is_empty() => {
                 crate::output::warning(&format!(
                     "the upgrade is not final: the flake gives {} an older floe",
                     status.outdated_servers.join(", ")

@@ -23,7 +23,7 @@ use tokio::{
 pub(super) const COMMENT: &str = "floe cluster apply is running";
 const LIFETIME: Nanos = Nanos::from_mins(15);
 const RENEW_AFTER: Duration = Duration::from_secs(5 * 60);
-/// Interval between attempts to add or renew. Servers that were too old may accept a silence later in the same run.
+/// Interval between attempts to add or renew.
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 const REMOVE_ATTEMPTS: u32 = 3;
 
@@ -69,8 +69,7 @@ impl Holder<'_> {
     /// Adds a new silence before it removes the old one, so that there is no gap.
     fn renew(&mut self) {
         match self.api.add_silence(&SilenceRequest { duration: LIFETIME, comment: COMMENT.to_owned(), ..SilenceRequest::default() }) {
-            Ok(None) => {}
-            Ok(Some(silence)) => {
+            Ok(silence) => {
                 (self.renewed, self.has_warned) = (Some(Instant::now()), false);
                 self.id.send_replace(Some(silence.id.clone()));
                 // The next renewal and `release` try again, and `release` reports a failure.

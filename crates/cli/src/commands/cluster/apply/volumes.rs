@@ -29,7 +29,7 @@ fn stranded(node: &str, found: &NodeVolumes) -> Stranded {
         let volume = describe(claim.named_volume, &claim.volume_name);
         result.claimed.push(format!("{volume}, claimed by {} in namespace {}", claim.alloc_name, claim.namespace));
     }
-    // Older servers have no overview. A static volume that no job uses is part of the host's configuration, not of the cluster.
+    // A static volume that no job uses is part of the host's configuration, not of the cluster.
     let is_moved = |name: &str| overviews.iter().any(|o| o.moved && o.volume.name == name);
     let listed = overviews.iter().filter(|o| !o.moved && (o.volume.kind != VolumeKind::Static.as_str() || !o.jobs.is_empty()));
     let listed = listed.map(|o| (o.volume.kind == VolumeKind::Named.as_str(), &o.volume.name));

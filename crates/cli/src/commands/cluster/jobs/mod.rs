@@ -222,7 +222,7 @@ impl Declaration<'_> {
             // The operator may never switch a host that the jobs can do without.
             if waiting.is_empty() || (!is_blocked && last_blocked.elapsed() >= self.jobs.wait.to_std()) {
                 let time = if is_current { record.deploy_time } else { self.deploy_time.unwrap_or_else(now) };
-                return self.submit(&Scope { only, holds_upgrade: true, is_quiet: false }, time).await.map(Some);
+                return self.submit(&Scope { only, is_quiet: false }, time).await.map(Some);
             }
             if waiting != reported {
                 waiting.iter().for_each(|job| output::line(format!("waiting    {}: {}", job.id, job.reason)));
@@ -271,10 +271,7 @@ impl Declaration<'_> {
                 keys.insert(noted.key());
             }
         }
-        let releases = match self.client.in_namespace("*").call(endpoint::Releases, &[], &()).await {
-            Err(error) if error.is_unsupported() => Vec::new(),
-            listed => listed?.value,
-        };
+        let releases = self.client.in_namespace("*").call(endpoint::Releases, &[], &()).await?.value;
         let latest = releases.iter().filter(|release| crate::commands::release::is_latest(release, &releases));
         let failed = latest.filter(|release| release.status == ReleaseStatus::Failed && release.person == self.jobs.owner);
         let in_failed: BTreeSet<_> = failed.flat_map(|release| release.jobs.iter().map(|job| release.job_key(&job.id))).collect();

@@ -52,11 +52,6 @@ impl Response {
         if query::UNKNOWN_ROUTE.contains(&self.status) { Ok(Vec::new()) } else { self.json() }
     }
 
-    /// Whether the server lacks the route, or the cluster version is too low for the write. Only the message shows the latter here.
-    fn is_unsupported(&self) -> bool {
-        query::UNKNOWN_ROUTE.contains(&self.status) || self.status != 200 && self.body.contains("this needs cluster version")
-    }
-
     fn error(&self) -> anyhow::Error {
         if self.status == 0 { anyhow!("the agent does not respond") } else { anyhow!("{}", self.body.trim()) }
     }
@@ -121,7 +116,6 @@ impl ClusterView {
 pub(crate) struct NodeVolumes {
     pub(crate) claims: Vec<VolumeClaim>,
     pub(crate) dynamic: Vec<HostVolumeStub>,
-    /// Empty if the servers are too old.
     pub(crate) overviews: Vec<VolumeOverview>,
     pub(crate) allocs: Vec<Allocation>,
 }
@@ -248,20 +242,15 @@ impl<'a> RemoteApi<'a> {
         self.try_servers(|host| get(host, [path.as_str()]).and_then(|[release]| release.json()))
     }
 
-    /// The state of an upgrade; `None` if the servers are too old to hold one.
-    pub(crate) fn upgrade_status(&self) -> anyhow::Result<Option<UpgradeStatus>> {
-        self.try_servers(|host| match get(host, ["/v1/operator/upgrade"])? {
-            [response] if response.is_unsupported() => Ok(None),
-            [response] => response.json().map(Some),
-        })
+    /// The state of an upgrade.
+    pub(crate) fn upgrade_status(&self) -> anyhow::Result<UpgradeStatus> {
+        self.try_servers(|host| get(host, ["/v1/operator/upgrade"]).and_then(|[status]| status.json()))
     }
 
-    /// What would keep the backups of a namespace's jobs from holding their data; nothing if the servers are too old to tell.
+    /// What would keep the backups of a namespace's jobs from holding their data.
     pub(crate) fn probe_backups(&self, namespace: &Namespace) -> anyhow::Result<Vec<String>> {
-        self.try_servers(|host| match send(host, "PUT", &format!("/v1/volumes/probe?namespace={namespace}"), "")? {
-            response if response.is_unsupported() => Ok(Vec::new()),
-            response => response.json().map(|probe: BackupProbe| probe.warnings),
-        })
+        let probe = |host: &Host| send(host, "PUT", &format!("/v1/volumes/probe?namespace={namespace}"), "")?.json::<BackupProbe>();
+        Ok(self.try_servers(probe)?.warnings)
     }
 
     /// Lists the linked regions, as one server sees them.
@@ -279,13 +268,10 @@ impl<'a> RemoteApi<'a> {
         self.try_servers(attempt).with_context(|| format!("{method} {path}"))
     }
 
-    /// Adds a silence; `None` if the servers are too old. A retry on the next server may add it twice.
-    pub(crate) fn add_silence(&self, request: &SilenceRequest) -> anyhow::Result<Option<Silence>> {
+    /// Adds a silence. A retry on the next server may add it twice.
+    pub(crate) fn add_silence(&self, request: &SilenceRequest) -> anyhow::Result<Silence> {
         let body = serde_json::to_string(request)?;
-        self.try_servers(|host| match send(host, "PUT", "/v1/silences", &body)? {
-            response if response.is_unsupported() => Ok(None),
-            response => response.json().map(Some),
-        })
+        self.try_servers(|host| send(host, "PUT", "/v1/silences", &body)?.json())
     }
 
     /// The open problems and the silences of all namespaces.
@@ -298,17 +284,10 @@ impl<'a> RemoteApi<'a> {
 
     pub(crate) fn report_update(&self, report: &UpdateReport) -> anyhow::Result<Vec<ReceiverResult>> {
         let body = serde_json::to_string(report)?;
-        self.try_servers(|host| match send(host, "PUT", "/v1/notifications/update", &body)? {
-            response if response.is_unsupported() => bail!("{} runs a floe that cannot send one", host.name),
-            response => response.json(),
-        })
+        self.try_servers(|host| send(host, "PUT", "/v1/notifications/update", &body)?.json())
     }
 
-    /// Lists the silences; none if the servers are too old.
     pub(crate) fn silences(&self) -> anyhow::Result<Vec<Silence>> {
-        self.try_servers(|host| match get(host, ["/v1/silences"])? {
-            [response] if response.is_unsupported() => Ok(Vec::new()),
-            [response] => response.json(),
-        })
+        self.try_servers(|host| get(host, ["/v1/silences"]).and_then(|[silences]| silences.json()))
     }
 }

@@ -43,19 +43,6 @@ fn a_site_states_what_it_tolerates() {
 }
 
 #[test]
-fn only_jobs_after_the_upgrade_get_the_default_tolerances() {
-    let mut world = World::default();
-    world.run(Command::SetClusterVersion { version: 15 });
-    world.register(&service(1));
-    world = world.upgraded();
-    world.register(&service(2));
-    world.register(&job("new", JobType::Service, 1));
-    let state = State::decode(&world.state.encode()).unwrap();
-    let tolerances = floe_model::behaviour::Behaviour::SiteTolerances;
-    assert_eq!(["web", "new"].map(|id| state.job_keeps_old(state.job(&key(id)).unwrap(), tolerances)), [true, false]);
-}
-
-#[test]
 fn a_version_that_refuses_every_page_fails() {
     for (before, during, expected) in [
         (&[(0, 10)][..], 100, "gave status 4xx or failed for 100 of 100 requests, against 600 of 6000 before - rolling back"),
@@ -128,17 +115,6 @@ fn a_named_apps_group_at_zero_is_notified() {
     cluster.world.run(Command::App(Box::new(AppChange::Create(app))));
     assert_eq!(cluster.titles(800), NONE);
     assert_eq!(cluster.titles(200), ["Warning: Group g of job web was scaled to 0"]);
-}
-
-#[test]
-fn tolerances_and_changed_keys_need_cluster_version_16() {
-    let mut job = Box::new(shop(1));
-    job.task_groups[0].services[0].ingress.get_or_insert_default().tolerated_latency = Some(Nanos::ZERO);
-    let request = floe_state::command::RegisterJob { job, submission: None, enforce_index: None, eval_priority: None };
-    assert_eq!(Command::RegisterJob(request).since(), 16);
-    let key = floe_model::VariableKey { namespace: "default".into(), path: "a".into() };
-    let change = Box::new(floe_state::variables::VariableChange::Delete { key, check_index: None });
-    assert_eq!(Command::ChangeSecret { change, readers: Vec::new(), keys: vec!["A".to_owned()] }.since(), 16);
 }
 
 #[test]

@@ -56,8 +56,7 @@ fn a_share_and_a_stage_have_no_default_policy() {
 
 #[test]
 fn a_stored_job_is_listed_before_the_upgrade_is_final_and_then_saved_soon() {
-    let mut w = World::default();
-    w.run(Command::SetClusterVersion { version: DATA_SAFETY_SINCE - 1 });
+    let mut w = World::at(DATA_SAFETY_SINCE - 1, 0);
     w.add_node(data_node(1));
     w.register(&changed(database(), |_| {}));
     settle(&mut w);

@@ -2,21 +2,21 @@
 
 use super::{act, advance, backup, change, data, data_node, database, named, restore, running, settle, start};
 use crate::support::World;
-use floe_model::volume_operation::{OperationPhase, PAUSE_ATTRIBUTE, VOLUME_SETS_SINCE};
+use floe_model::volume_operation::{OperationPhase, PAUSE_ATTRIBUTE};
+use floe_state::versions;
 use floe_state::{
-    Command, Outcome,
+    Outcome,
     volume_operations::{Advance, DataChange, HoldAction},
 };
 
 #[test]
 fn sets_and_pauses_wait_for_their_cluster_version() {
-    let set = DataChange::start(vec![backup(data(1)), backup(named(1))], false);
-    assert_eq!(Command::VolumeData(Box::new(set)).since(), VOLUME_SETS_SINCE);
-    for (version, is_capable, pauses) in
-        [(VOLUME_SETS_SINCE - 1, true, false), (VOLUME_SETS_SINCE, false, false), (VOLUME_SETS_SINCE, true, true)]
-    {
-        let (mut w, mut node) = (World::default(), data_node(1));
-        w.run(Command::SetClusterVersion { version });
+    for (version, is_capable, pauses) in [
+        (versions::VOLUME_SETS_SINCE - 1, true, false),
+        (versions::VOLUME_SETS_SINCE, false, false),
+        (versions::VOLUME_SETS_SINCE, true, true),
+    ] {
+        let (mut w, mut node) = (World::at(version, 0), data_node(1));
         node.attributes.extend(is_capable.then(|| (PAUSE_ATTRIBUTE.to_owned(), "true".to_owned())));
         w.add_node(node);
         w.register(&database());

@@ -1,5 +1,4 @@
-//! The Raft messages that openraft's types no longer encode as the releases up to 0b91ab73 do. Servers of both kinds share a cluster during
-//! an upgrade.
+//! The Raft messages whose encoding between servers differs from that of openraft's types.
 
 use crate::raft_types::{AppendError, AppendRequest, AppendResult, LogId, Vote, VoteRequest};
 use serde::{Deserialize, Serialize};
