@@ -13,7 +13,6 @@ from .log import log
 HERE = Path(__file__).resolve().parent.parent
 REPOSITORY = HERE.parent.parent
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "floe-lanes"
-PREBUILT_KERNEL = REPOSITORY.parent / "shared/tools/test-hosts/linux-uml.xz"
 IMAGES_KEPT = 2
 
 
@@ -22,15 +21,12 @@ class AssetError(Exception):
 
 
 def kernel():
-    """The guest kernel: $FLOE_UML_KERNEL, the prebuilt one beside the repository, the cache, or a build that takes minutes."""
+    """The guest kernel: $FLOE_UML_KERNEL, the cache, or a build that takes minutes."""
     named = os.environ.get("FLOE_UML_KERNEL")
     if named:
         if not os.access(named, os.X_OK):
             raise AssetError(f"FLOE_UML_KERNEL={named} is not an executable file")
         return Path(named)
-    if PREBUILT_KERNEL.is_file():
-        target = CACHE / f"linux-{_digest([PREBUILT_KERNEL])}"
-        return _make(target, "unpack the guest kernel", lambda out: _unpack(PREBUILT_KERNEL, out))
     target = CACHE / f"linux-{_digest([HERE / 'kernel.sh', HERE / 'uml.config'])}"
     return _make(target, "build the guest kernel (about 23 CPU minutes on a slow machine)", lambda out: _script(HERE / "kernel.sh", out))
 
@@ -74,12 +70,6 @@ def _make(target, what, make):
             make(unfinished)
             unfinished.rename(target)
     return target
-
-
-def _unpack(source, out):
-    with open(out, "wb") as file:
-        subprocess.run(["xz", "--decompress", "--stdout", str(source)], stdout=file, check=True)
-    out.chmod(0o755)
 
 
 def _script(script, out):
