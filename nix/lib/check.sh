@@ -69,8 +69,6 @@ apply_tenancy() {
 
 submit() {
   local file directory
-  # This server is a new cluster, which would refuse the sharing that the real one may already have.
-  export FLOE_COMPAT=0.4.0
   # Only the real cluster knows which images were pushed.
   for file in jobs/*/*/*; do sed -i 's|images\.floe/|images.invalid/|g' "$file"; done
   for directory in jobs/*/*; do quietly floe job reconcile -owner "${directory##*/}" "$directory"; done
