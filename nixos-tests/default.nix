@@ -28,7 +28,6 @@ let
         else
           withDefaults inventory;
       jobs = inventory.jobs or null;
-      flakeVersion = inventory.flakeVersion or null;
       modules = [ ./common.nix ];
     }).nodes;
   # One machine, a server and a client in one.

@@ -2,7 +2,7 @@
 # for each generation that contains it, which deployed.py hands out in place of a build.
 {
   cluster,
-  # By name: `hosts` as in an inventory, and optionally `cluster`, `jobs` and `flakeVersion`; or `regions`, a list of those.
+  # By name: `hosts` as in an inventory, and optionally `cluster` and `jobs`; or `regions`, a list of those.
   generations,
   # For all hosts. `config.declaration` is the name of the generation.
   module ? { },
@@ -35,7 +35,6 @@ let
         inventory generation
         // {
           jobs = generation.jobs or null;
-          flakeVersion = generation.flakeVersion or null;
         }
       )
     ) generations;

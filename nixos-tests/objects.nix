@@ -7,7 +7,6 @@ let
       policies ? { },
     }:
     {
-      flakeVersion = 17;
       cluster = {
         variables = {
           "nomad/apps/shop".PASSWORD.generate = true;

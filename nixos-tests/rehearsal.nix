@@ -60,7 +60,6 @@ let
     };
   cluster = self.lib.mkCluster {
     inherit jobs;
-    flakeVersion = 17;
     inventory = {
       cluster = {
         name = "test";

@@ -9,11 +9,10 @@ with subtest("a job that is left out must be named in skip"):
     t.assertIn("it needs the architecture", not_rehearsed["foreign"])
     declared_files = {file: read_jobs(control, file) for file in control.succeed("find -L /etc/floe-rehearsal -mindepth 4 -type f").split()}
     declared_jobs = [job for own in declared_files.values() for job in own]
-    lenient: Json = {"skip": ["mailer"], "pools": [], "requires_skips": False}
-    excluded = choose_left_out(declared_files, lenient, [ask(control, f"/v1/node/{node['ID']}") for node in ask(control, "/v1/nodes")])
-    require_skips(excluded, declared_jobs, lenient)
+    incomplete: Json = {"skip": ["mailer"], "pools": []}
+    excluded = choose_left_out(declared_files, incomplete, [ask(control, f"/v1/node/{node['ID']}") for node in ask(control, "/v1/nodes")])
     with t.assertRaisesRegex(Exception, 'job report: it depends on db\n.*skip = . "db" "foreign" "mailer" "report" .;'):
-        require_skips(excluded, declared_jobs, {**lenient, "requires_skips": True})
+        require_skips(excluded, declared_jobs, incomplete)
 
 with subtest("no route leads to a gateway"):
     for vm in machines:

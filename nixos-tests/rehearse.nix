@@ -5,8 +5,6 @@
   found,
   nodesOf,
   specialArgs,
-  # Whether it fails if it leaves out a job that `skip` does not name.
-  requiresSkips,
 }:
 {
   # Of the machine that runs the VMs.
@@ -158,7 +156,6 @@ let
   ) (builtins.attrNames hosts);
   plan = {
     inherit variables skip;
-    requires_skips = requiresSkips;
     timeout_seconds = timeoutSeconds;
     pools = builtins.attrNames found.pools;
     hosts = builtins.mapAttrs (_: host: { inherit (host) address role; }) hosts;

@@ -103,7 +103,7 @@ def choose_left_out(files: dict[str, list[Json]], plan: Json, nodes: list[Json])
 
 
 def require_skips(left_out: dict[str, str], jobs: list[Json], plan: Json) -> None:
-    """Fails if `skip` does not name a job that is left out. An old flake only gets a warning."""
+    """Fails if `skip` does not name a job that is left out."""
     unnamed = sorted((job for job in jobs if key_of(job) in left_out and job["ID"] not in plan["skip"]), key=key_of)
     if not unnamed:
         return
@@ -113,9 +113,7 @@ def require_skips(left_out: dict[str, str], jobs: list[Json], plan: Json) -> Non
         *(f"job {key_of(job)}: {left_out[key_of(job)]}" for job in unnamed),
         f"Correct them, or accept that they are not tested: skip = [ {names} ];",
     ]
-    if plan["requires_skips"]:
-        raise RuntimeError("\n".join(lines))
-    log.warning("\n".join([*lines, "With flakeVersion in mkCluster, this fails the rehearsal."]))
+    raise RuntimeError("\n".join(lines))
 
 
 def create_objects(server: Vm, jobs: list[Json], variables: Json) -> None:

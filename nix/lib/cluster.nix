@@ -10,7 +10,6 @@
   jobs,
   jobSystem,
   jobPkgs,
-  keepsOld,
   nixpkgs',
   specialArgs,
 }:
@@ -57,7 +56,6 @@ let
       jobSystem
       jobPkgs
       ;
-    isOld = keepsOld "job-systems";
   };
 
   objects =
@@ -143,7 +141,6 @@ let
         value = [ name ];
       }) (lib.optionals (!hasTailnet) (builtins.attrNames hosts))
     );
-    warnings = lib.optionals (jobs != null) (declaredJobs.warningsOf machine);
     services.openssh.enable = lib.mkDefault true;
     users.users = lib.mkIf (cluster.sshKeys != [ ]) {
       root.openssh.authorizedKeys.keys = cluster.sshKeys;
@@ -158,13 +155,14 @@ let
           inherit (declaredJobs) jobs;
           inherit objects;
           jobArguments = declaredJobs.arguments;
-          selectsPackages = !keepsOld "job-systems";
+          selectsPackages = true;
           owner = builtins.substring 0 64 "cluster.${cluster.name}";
         })
         {
           check = {
             inherit (cluster) assume survive;
-            isStrict = !keepsOld "flake-findings";
+            # The CLI of 0.5.0 requires this key.
+            isStrict = true;
             machines = builtins.attrNames (hosts // forPools (_: null));
             copies = machine.max or 1;
             hasForeignNamespaces = homeOf found != cluster.region;
@@ -409,10 +407,7 @@ let
     [
       (hostModule host)
       # Not in `nodes`, which lack the `hardware` file and so perhaps the keys.
-      (import ./login.nix {
-        inherit host;
-        isOld = keepsOld "flake-findings";
-      })
+      (import ./login.nix host)
     ]
     ++ lib.optional (host.isServer && scaledPools != { }) {
       services.floe.settings.autoscaler.hcloud.address = lib.mkDefault hcloudApi;

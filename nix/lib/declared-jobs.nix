@@ -8,8 +8,6 @@
   specialArgs,
   # The region, as regions.nix gives it. A rehearsal adds `onlySystem`, which replaces the system of every job.
   found,
-  # Whether all jobs have one system, and no constraint to it.
-  isOld,
 }:
 let
   inherit (builtins)
@@ -43,7 +41,7 @@ let
   clientsOf = system: filter (client: client.system == system) clients;
   clientSystems = unique (map (client: client.system) clients);
 
-  # The system of the jobs that do not depend on one, and of all jobs of an old flake.
+  # The system of the jobs that do not depend on one.
   baseSystem =
     let
       hosts = attrValues found.hosts;
@@ -258,31 +256,8 @@ let
   entries = builtins.foldl' (all: system: evaluated.${system}.entries // all) base.entries (
     lib.optionals (jobSystem == null) clientSystems
   );
-
-  misplacedOn =
-    client:
-    builtins.concatMap (
-      name:
-      let
-        inherit (base.entries.${name}) selectors;
-      in
-      filter (id: admission.admits client selectors.${id} && isBound name id) (attrNames selectors)
-    ) (attrNames base.entries);
 in
 {
-  jobs = if isOld || found ? onlySystem then base.declared else mapAttrs build entries;
+  jobs = if found ? onlySystem then base.declared else mapAttrs build entries;
   arguments = arguments.${baseSystem};
-  # For a host or a pool of the inventory.
-  warningsOf =
-    machine:
-    let
-      label = if machine ? role then machine.name else "pool-${machine.name}";
-    in
-    builtins.concatMap (
-      client:
-      map (
-        id:
-        "job ${id}: is built for ${baseSystem}, but may be placed on ${label}, which is ${client.system} and cannot run it: set flakeVersion and jobSystem in mkCluster (docs/reference/upgrades.md)"
-      ) (misplacedOn client)
-    ) (filter (client: isOld && client.label == label && client.system != baseSystem) clients);
 }

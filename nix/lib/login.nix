@@ -1,5 +1,5 @@
-# A NixOS module that refuses a host to which the deployment user could not log in. An old flake only gets a warning.
-{ host, isOld }:
+# A NixOS module that refuses a host to which the deployment user could not log in.
+host:
 { config, lib, ... }:
 let
   inherit (config.services) openssh;
@@ -50,12 +50,12 @@ let
     && openssh.settings.PasswordAuthentication or true == false
     && !builtins.any hasKey users
     && !hasOtherLogins;
-  message = "cluster.sshKeys: ${host.name} has no SSH key for ${builtins.concatStringsSep " or " users}, and password logins are off, so a deployment would lock you out: add your public key";
 in
 {
-  assertions = lib.optional (!isOld) {
-    assertion = !isLockedOut;
-    inherit message;
-  };
-  warnings = lib.optional (isOld && isLockedOut) message;
+  assertions = [
+    {
+      assertion = !isLockedOut;
+      message = "cluster.sshKeys: ${host.name} has no SSH key for ${builtins.concatStringsSep " or " users}, and password logins are off, so a deployment would lock you out: add your public key";
+    }
+  ];
 }

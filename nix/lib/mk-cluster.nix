@@ -20,21 +20,11 @@
   nixpkgs' ? nixpkgs,
   # For those modules, and for `jobs`.
   specialArgs ? { },
-  # The version whose defaults the flake has. Without it, the flake keeps those of 0b91ab73 (docs/reference/upgrades.md).
+  # Selects nothing. Flakes from the templates of 0.5.0 have it.
   flakeVersion ? null,
 }:
 let
   inherit (nixpkgs') lib;
-  behaviours = import ./behaviours.nix;
-  # Whether the flake has the old behaviour of this name.
-  keepsOld =
-    name:
-    if flakeVersion == null then
-      behaviours.since ? ${name} || throw "invariant: ${name} is in behaviours.nix"
-    else if builtins.isInt flakeVersion && flakeVersion >= 17 && flakeVersion <= behaviours.latest then
-      flakeVersion < behaviours.since.${name}
-    else
-      throw "mkCluster: flakeVersion is ${builtins.toJSON flakeVersion}, and this floe knows 17 to ${toString behaviours.latest}";
   read = if builtins.isAttrs inventory then inventory else import inventory;
   checked = import ./regions.nix (import ./inventory.nix) read;
   valid =
@@ -54,7 +44,6 @@ let
         modules
         jobSystem
         jobPkgs
-        keepsOld
         nixpkgs'
         ;
       jobs = if builtins.isList jobs then import ./job-list.nix jobs else jobs;
@@ -93,7 +82,6 @@ let
       );
       rehearsalModule = import ../../nixos-tests/rehearse.nix {
         inherit lib found;
-        requiresSkips = !keepsOld "rehearsal-skips";
         nodesOf = changed: (hostsOf changed args).nodes;
         specialArgs = args // specialArgs;
       };
@@ -108,7 +96,9 @@ let
   # No two regions have a host or pool of the same name.
   merge = part: builtins.foldl' (all: region: all // part region) { } (builtins.attrValues regions);
 in
-if !(read ? regions) then
+if flakeVersion != null && flakeVersion != 17 then
+  throw "mkCluster: flakeVersion is ${builtins.toJSON flakeVersion}, and only 17 is accepted: remove the argument, which selects nothing"
+else if !(read ? regions) then
   configure valid { }
 else
   {

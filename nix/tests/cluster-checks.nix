@@ -1,5 +1,5 @@
 # Cases for mkCluster's checks, which cluster_checks.py runs. One with `says` must fail with that text, and the others must pass. One that is
-# `silent` must print nothing, and one with `warns` that text.
+# `silent` must print nothing.
 let
   inherit (import ./stubbed.nix) self lib pkgs;
   single = {
@@ -15,9 +15,7 @@ let
   run =
     {
       says ? null,
-      warns ? "",
       silent ? false,
-      flakeVersion ? null,
       check ? "jobs",
       region ? null,
       system ? "x86_64-linux",
@@ -27,7 +25,7 @@ let
     }:
     let
       cluster = self.lib.mkCluster {
-        inherit inventory jobs flakeVersion;
+        inherit inventory jobs;
         modules = [ (args: { services.floe = if builtins.isFunction floe then floe args else floe; }) ];
       };
       built = cluster.checks.${system}.${if region == null then check else "${check}-${region}"};
@@ -37,7 +35,6 @@ let
       inherit
         check
         says
-        warns
         silent
         ;
       files = builtins.mapAttrs (_: file: file.text or (builtins.readFile file.source)) built.files;
@@ -82,10 +79,9 @@ let
     ./jobs/notes.nix
   ];
 
-  # A new flake with three hosts, and these changes to its inventory.
+  # A flake with three hosts, and these changes to its inventory.
   acme = changes: jobs: {
     inherit jobs;
-    flakeVersion = 17;
     inventory = lib.recursiveUpdate {
       cluster = single.cluster // {
         datacenter = "fsn1";
@@ -124,6 +120,33 @@ let
     group.g.task.t.env.P = "$\${secret.a.PASSWORD}";
   };
   withGpu.group.g.task.t.resources.device."nvidia/gpu".count = 1;
+  # An app of a host, and one of the cluster with these fields. Each has its own data behind the service `db`.
+  sharingService =
+    fields:
+    let
+      database =
+        volume:
+        lib.recursiveUpdate (job (mounting volume)) {
+          group.g.service.name = "db";
+          group.g.task.t.volume_mount = {
+            volume = "data";
+            destination = "/data";
+          };
+        };
+    in
+    {
+      floe.client.hostVolumes = lib.genAttrs [ "a" "b" ] (name: {
+        path = "/srv/${name}";
+      });
+      floe.jobs = {
+        m = batch;
+        a = database "a" // after "m";
+      };
+      jobs = {
+        n = batch;
+        b = database "b" // after "n" // fields;
+      };
+    };
   backedUp = lib.recursiveUpdate (mounting "pgdata") { group.g.backup.schedule = "@daily"; };
 in
 builtins.mapAttrs (_: run) {
@@ -172,10 +195,6 @@ builtins.mapAttrs (_: run) {
   mac-mistake = mistake "pg-data" (mounting "pg-data") // {
     system = "aarch64-darwin";
     check = "job-files";
-  };
-  old-flake = mistake null (mounting "pg-data") // {
-    flakeVersion = null;
-    warns = ''did you mean "pgdata"?'';
   };
   dockerfile = {
     jobs.a.group.g.task.t = {
@@ -248,7 +267,6 @@ builtins.mapAttrs (_: run) {
       };
   manual = {
     inventory = ./declared/hosts.nix;
-    flakeVersion = 17;
     silent = true;
     jobs = {
       app = "shop";
@@ -348,6 +366,10 @@ builtins.mapAttrs (_: run) {
     };
     says = "a.example.com";
   };
+  service-of-two-apps = sharingService { } // {
+    says = "floe.take-over";
+  };
+  service-of-two-apps-by-consent = sharingService { meta."floe.take-over" = "a"; };
   secret-of-another-app = {
     jobs.shop = job (lib.recursiveUpdate (reading "shop") (reading "blog"));
     says = "nomad/apps/blog";

@@ -37,7 +37,7 @@ def main(floe: str) -> None:
     for name, result in results.items():
         output, says = result.stdout + result.stderr, cases[name]["says"]
         is_right = result.returncode == 0 if says is None else result.returncode != 0 and says in output
-        if not is_right or cases[name]["warns"] not in output or (cases[name]["silent"] and output):
+        if not is_right or (cases[name]["silent"] and output):
             wrong += 1
             print(f"{name}: expected {says or 'a pass'}, but the status is {result.returncode}: {output}", file=sys.stderr)
     print(f"  cases of mkCluster's checks: {len(cases) - wrong} of {len(cases)}", file=sys.stderr)

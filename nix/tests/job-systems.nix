@@ -31,7 +31,6 @@ let
     more: arguments:
     self.lib.mkCluster (
       {
-        flakeVersion = 17;
         inventory = {
           cluster = {
             name = "test";
@@ -117,16 +116,6 @@ let
       builtins.unsafeDiscardStringContext
         (configsOf { } arguments).db-1.environment.etc."floe/cluster-jobs.json".text
     )).directory;
-  old = {
-    flakeVersion = null;
-  };
-  warned =
-    more: arguments:
-    builtins.attrNames (
-      lib.filterAttrs (_: config: builtins.any (lib.hasPrefix "job a: is built for") config.warnings) (
-        configsOf more arguments
-      )
-    );
 in
 lib.mapAttrs' (name: lib.nameValuePair "job-systems-${name}") {
   constrained = builtFor x86 [ "amd64" ] (jobOf { } plain);
@@ -276,13 +265,7 @@ lib.mapAttrs' (name: lib.nameValuePair "job-systems-${name}") {
     jobs.job.a = jobOf { } plain;
   });
 
-  old-flake = builtFor arm [ ] (jobOf (withArm { }) (plain // old));
-  old-flake-with-named-system = builtFor x86 [ ] (
-    jobOf (withArm { }) (plain // old // { jobSystem = x86; })
+  flake-version-selects-nothing = expect (filesOf { } plain) (
+    filesOf { } (plain // { flakeVersion = 17; })
   );
-  old-flake-is-warned = expect everyHost (warned (withArm { }) (plain // old));
-  old-flake-with-constraint = expect [ ] (
-    warned (withArm { }) (declaring (is "attr.cpu.arch" "arm64") // old)
-  );
-  old-flake-with-image = expect [ ] (warned (withArm { }) ({ jobs.job.a = image; } // old));
 }

@@ -22,17 +22,6 @@ let
       }).rehearsalModule
       { inherit system; }
     ).skipLint;
-  requiresSkips =
-    flakeVersion:
-    let
-      cluster = self.lib.mkCluster {
-        inherit flakeVersion;
-        inventory = ../../hosts/single.nix;
-      };
-    in
-    builtins.length (
-      builtins.split "requires_skips..:true" (cluster.rehearsalModule { inherit system; }).testScript
-    ) > 1;
   expect = is: found: { inherit is found; };
 in
 {
@@ -45,12 +34,6 @@ in
   rehearsal-gpu = expect false (rehearse "hetzner")
   .nodes.gpu-1.hardware.nvidia-container-toolkit.enable;
   rehearsal-regions = expect true (builtins.isString (rehearse "regions/hosts").drvPath);
-  rehearsal-skips = expect [ false true ] (
-    map requiresSkips [
-      null
-      17
-    ]
-  );
   rehearsal-host-names = expect [ true false ] (
     map skipsLint [
       "agent"

@@ -13,8 +13,6 @@
       # The system on which you run `nix flake check`. For several, export all of `cluster.checks`.
       workstation = "x86_64-linux";
       cluster = floe.lib.mkCluster {
-        # Selects floe's defaults. Raise it only after reading the upgrade notes.
-        flakeVersion = 17;
         nixpkgs' = nixpkgs;
         inventory = ./hosts.nix;
         jobs = ./jobs.nix;

@@ -1,4 +1,4 @@
-# Version 1 of the short form: the jobs of a valid app.
+# The expansion of the short form: the jobs of a valid app.
 #
 # The samples in formats/apps record what a file expands to. A change to a record needs a step in the changelog.
 { app, pkgs }:

@@ -10,10 +10,9 @@ let
   key = "ssh-ed25519 AAAA you@example";
   # The numbers of errors and of warnings about SSH keys.
   findings =
-    flakeVersion: changes:
+    changes:
     let
       found = configOf {
-        inherit flakeVersion;
         inventory = lib.recursiveUpdate inventory changes;
         modules = [ { services.openssh.settings.PasswordAuthentication = lib.mkDefault false; } ];
       };
@@ -22,7 +21,7 @@ let
       (map (a: a.message) (builtins.filter (a: !a.assertion) found.assertions))
       found.warnings
     ];
-  passes = changes: expect [ 0 0 ] (findings 17 changes);
+  passes = changes: expect [ 0 0 ] (findings changes);
   passesWith = module: passes { hosts.one.modules = [ module ]; };
   admin = {
     users.users.admin.openssh.authorizedKeys.keys = [ key ];
@@ -60,9 +59,10 @@ in
     { }
   ] (builtins.head (toData { regions = [ inventory ]; }).regions).hosts.one.modules;
 
-  login-without-keys = expect [ 1 0 ] (findings 17 { });
-  login-in-an-old-flake = expect [ 0 1 ] (findings null { });
-  login-of-another-user = expect [ 1 0 ] (findings 17 { hosts.one.modules = [ admin ]; });
+  login-without-keys = expect [ 1 0 ] (findings { });
+  login-of-another-user = expect [ 1 0 ] (findings {
+    hosts.one.modules = [ admin ];
+  });
   login-of-the-target-user = passes {
     hosts.one = {
       targetUser = "admin";

@@ -1,7 +1,6 @@
 # The manual's example of a cluster with x86 and Arm clients.
 { floe, nixpkgs }:
 floe.lib.mkCluster {
-  flakeVersion = 17;
   inventory = ../../../templates/default/hosts.nix;
   jobSystem = "x86_64-linux";
   jobPkgs =
