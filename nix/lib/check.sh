@@ -67,6 +67,16 @@ apply_tenancy() {
   done
 }
 
+# Registers a file's jobs in the API's format, which names no app: floe job run refuses a file whose app an inventory declares.
+register() {
+  local names name
+  # A file with one job gives no name.
+  mapfile -t names < <(floe job validate "$1" 2>/dev/null | grep -oP '(?<=for "|, ")[^"]+')
+  for name in "${names[@]:-}"; do
+    floe job run -output ${name:+-job "$name"} "$1" >api-job.json && floe job run -detach api-job.json || return
+  done
+}
+
 submit() {
   local file directory
   # Only the real cluster knows which images were pushed.
@@ -74,7 +84,7 @@ submit() {
   for directory in jobs/*/*; do quietly floe job reconcile -owner "${directory##*/}" "$directory"; done
   # Releases wait for their migrations here, so the first round registers their other jobs. In the second, each job meets all others.
   for file in jobs/*/*/* jobs/*/*/*; do
-    floe job run -detach "$file" >output 2>&1 || { echo "${file##*/}: $(<output)" >&2 && return 1; }
+    register "$file" >output 2>&1 || { echo "${file##*/}: $(<output)" >&2 && return 1; }
   done
 }
 

@@ -12,6 +12,12 @@ let
       role = "both";
     };
   };
+  # With what the examples' jobs need.
+  equipped = lib.recursiveUpdate single {
+    cluster.hostNetworks.public.defaultRoute = true;
+    cluster.backup.repository = "s3:https://s3.example.com/b";
+    hosts.one.ingress = true;
+  };
   run =
     {
       says ? null,
@@ -19,7 +25,7 @@ let
       check ? "jobs",
       region ? null,
       system ? "x86_64-linux",
-      inventory ? single,
+      inventory ? equipped,
       jobs ? null,
       floe ? { },
     }:
@@ -120,33 +126,17 @@ let
     group.g.task.t.env.P = "$\${secret.a.PASSWORD}";
   };
   withGpu.group.g.task.t.resources.device."nvidia/gpu".count = 1;
-  # An app of a host, and one of the cluster with these fields. Each has its own data behind the service `db`.
-  sharingService =
-    fields:
-    let
-      database =
-        volume:
-        lib.recursiveUpdate (job (mounting volume)) {
-          group.g.service.name = "db";
-          group.g.task.t.volume_mount = {
-            volume = "data";
-            destination = "/data";
-          };
+  writerOf =
+    app:
+    job (
+      lib.recursiveUpdate (mounting "shared") {
+        inherit app;
+        group.g.task.t.volume_mount = {
+          volume = "data";
+          destination = "/data";
         };
-    in
-    {
-      floe.client.hostVolumes = lib.genAttrs [ "a" "b" ] (name: {
-        path = "/srv/${name}";
-      });
-      floe.jobs = {
-        m = batch;
-        a = database "a" // after "m";
-      };
-      jobs = {
-        n = batch;
-        b = database "b" // after "n" // fields;
-      };
-    };
+      }
+    );
   backedUp = lib.recursiveUpdate (mounting "pgdata") { group.g.backup.schedule = "@daily"; };
 in
 builtins.mapAttrs (_: run) {
@@ -307,6 +297,7 @@ builtins.mapAttrs (_: run) {
       inherit pkgs;
       isPushed = true;
     };
+  files.floe.client.hostVolumes.db.path = "/srv/db";
   files.floe.jobs = {
     db = ../../examples/stack/1-db.hcl;
     made = self.lib.mkJob {
@@ -366,10 +357,13 @@ builtins.mapAttrs (_: run) {
     };
     says = "a.example.com";
   };
-  service-of-two-apps = sharingService { } // {
-    says = "floe.take-over";
+  volume-of-two-apps-by-consent = {
+    floe.client.hostVolumes.shared.path = "/srv/shared";
+    floe.jobs.a = writerOf "first";
+    jobs.b = writerOf "second" // {
+      meta."floe.take-over" = "first";
+    };
   };
-  service-of-two-apps-by-consent = sharingService { meta."floe.take-over" = "a"; };
   secret-of-another-app = {
     jobs.shop = job (lib.recursiveUpdate (reading "shop") (reading "blog"));
     says = "nomad/apps/blog";
