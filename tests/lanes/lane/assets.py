@@ -28,7 +28,7 @@ def kernel():
             raise AssetError(f"FLOE_UML_KERNEL={named} is not an executable file")
         return Path(named)
     target = CACHE / f"linux-{_digest([HERE / 'kernel.sh', HERE / 'uml.config'])}"
-    return _make(target, "build the guest kernel (about 23 CPU minutes on a slow machine)", lambda out: _script(HERE / "kernel.sh", out))
+    return _make(target, "build the guest kernel, which takes many minutes; FLOE_UML_KERNEL can name a built one", lambda out: _script(HERE / "kernel.sh", out))
 
 
 def debian_kernel():
