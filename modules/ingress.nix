@@ -55,7 +55,7 @@ in
     requestLog = mkOption {
       type = types.nullOr types.bool;
       default = null;
-      description = "Whether the request log has paths, client addresses and user agents. By default it does, unless the cluster was created before cluster version 15.";
+      description = "Whether the request log has paths, client addresses and user agents. By default it does.";
     };
     email = mkOption {
       type = types.nullOr types.str;
