@@ -90,6 +90,12 @@ in
       internal = true;
       description = "The contents of the job files, by name, for `floe cluster diff`.";
     };
+    command = mkOption {
+      type = types.nullOr types.str;
+      default = null;
+      internal = true;
+      description = "The command with which this server's unit submits them.";
+    };
     owner = mkOption {
       type = types.strMatching "[a-zA-Z0-9._-]{1,64}";
       default = "cluster";
@@ -116,9 +122,10 @@ in
     system.extraDependencies = lib.optional cfg.client.enable (
       if cfg.cluster.selectsPackages then files.packagesFor node jobs else directory
     );
+    services.floe.cluster.command = lib.mkIf cfg.server.enable (command "10m");
+    # jobs.nix has the rest of the unit.
     systemd.services.floe-cluster-jobs = lib.mkIf cfg.server.enable (
       lib.mkMerge [
-        (files.service "floe's cluster jobs" (command "10m"))
         (lib.mkIf (config.system.configurationRevision or null != null) {
           environment.FLOE_DECLARED_COMMIT = config.system.configurationRevision;
         })

@@ -1,4 +1,4 @@
-# What the units that submit jobs share: the directory of job files, the token, and the service.
+# Turns declared jobs into the files that floe submits.
 {
   config,
   lib,
@@ -10,15 +10,6 @@
 }:
 let
   cfg = config.services.floe;
-  # On a server, the agent's local token. It exists as soon as the agent runs.
-  localToken = "/run/floe/tokens/${toString cfg.ports.http}";
-  token =
-    if !(cfg.configuration.acl.enabled or true) then
-      null
-    else if cfg.jobsTokenFile != null then
-      cfg.jobsTokenFile
-    else
-      localToken;
   admission = import ../nix/lib/admission.nix { inherit lib; };
   isInline = job: builtins.isAttrs job && job.type or "" != "derivation";
   ending = file: builtins.head (builtins.match ".*\\.(nix|hcl|nomad|json)" (toString file));
@@ -124,34 +115,4 @@ in
         }
       done
     '';
-
-  service = description: command: {
-    inherit description;
-    # The agent pulls this unit in, never the reverse: with Wants=, Requires= or Requisite=, each retry would cancel `systemctl stop floe`.
-    wantedBy = [
-      "multi-user.target"
-      "floe.service"
-    ];
-    after = [ "floe.service" ];
-    # An agent that has not started yet (a secret is late) has written no token. Skip instead of using up the retries; its next start brings us back.
-    unitConfig = lib.optionalAttrs (token == localToken) { ConditionPathExists = token; };
-    # Five times in an hour; then it has failed.
-    startLimitIntervalSec = 3600;
-    serviceConfig = import ./sandbox.nix // {
-      # A switch does not wait for it: a new cluster waits for its other servers, which are switched later.
-      Type = "exec";
-      RemainAfterExit = true;
-      ExecStart = command;
-      LoadCredential = lib.optional (token != null) "token:${token}";
-      Environment = lib.optional (token != null) "FLOE_TOKEN_FILE=%d/token";
-      Restart = "on-failure";
-      RestartSec = 30;
-      # It reads files and calls the agent, and needs nothing else.
-      DynamicUser = true;
-      IPAddressAllow = "localhost";
-      IPAddressDeny = "any";
-      RestrictAddressFamilies = "AF_INET AF_INET6";
-      UMask = "0077";
-    };
-  };
 }

@@ -1,5 +1,5 @@
-# The unit that brings services.floe.jobs to the cluster. What is to be done floe itself finds out (`floe job reconcile`): here is only the folder of files.
-# It is there on every server, also one without jobs: the last one that was taken out is stopped, too.
+# The unit that submits the declared jobs: first the host's own (services.floe.jobs), then the cluster's (cluster-jobs.nix).
+# Every server has it, also without jobs, so that the last job to be removed is stopped too.
 {
   config,
   lib,
@@ -9,6 +9,15 @@
 let
   cfg = config.services.floe;
   files = import ./job-files.nix { inherit config lib pkgs; };
+  # On a server, the agent's local token. It exists as soon as the agent runs.
+  localToken = "/run/floe/tokens/${toString cfg.ports.http}";
+  token =
+    if !(cfg.configuration.acl.enabled or true) then
+      null
+    else if cfg.jobsTokenFile != null then
+      cfg.jobsTokenFile
+    else
+      localToken;
   specFlags =
     kind: wrap:
     lib.mapAttrsToList (
@@ -39,9 +48,19 @@ let
     )
   ) cfg.sharedJobs;
   # Each runs even if an earlier one fails.
-  all = "/bin/sh -c 'status=0; ${
-    lib.concatMapStringsSep "" (command: "${command} || status=1; ") (shared ++ [ own ])
-  }exit $$status'";
+  runAll = lib.concatMapStringsSep "" (command: "${command} || status=1; ");
+  hostCommands = runAll (shared ++ [ own ]);
+
+  # The unit also runs for the cluster's jobs. That must not undo a manual change to a job of the host, or run its batch job again,
+  # so a file remembers until the next boot which of the host's declarations has succeeded.
+  marker = "%t/floe-cluster-jobs/host";
+  digest = builtins.hashString "sha256" hostCommands;
+  script = builtins.concatStringsSep "" [
+    "status=0; read -r last 2>/dev/null <${marker}; "
+    "if [ \"$$last\" != ${digest} ]; then : >${marker}; ${hostCommands}[ $$status != 0 ] || echo ${digest} >${marker}; fi; "
+    (runAll (lib.optional (cfg.cluster.command != null) cfg.cluster.command))
+    "exit $$status"
+  ];
 in
 {
   config =
@@ -56,8 +75,36 @@ in
         );
         services.floe.jobTexts = files.texts cfg.jobs;
 
-        systemd.services.floe-jobs = files.service "floe's declared jobs" (
-          if shared == [ ] then own else all
-        );
+        systemd.services.floe-cluster-jobs = {
+          description = "floe's declared jobs";
+          # The agent pulls this unit in, never the reverse: with Wants=, Requires= or Requisite=, each retry would cancel `systemctl stop floe`.
+          wantedBy = [
+            "multi-user.target"
+            "floe.service"
+          ];
+          after = [ "floe.service" ];
+          # An agent that has not started yet (a secret is late) has written no token. Skip instead of using up the retries; its next start brings us back.
+          unitConfig = lib.optionalAttrs (token == localToken) { ConditionPathExists = token; };
+          # Five times in an hour; then it has failed.
+          startLimitIntervalSec = 3600;
+          serviceConfig = import ./sandbox.nix // {
+            # A switch does not wait for it: a new cluster waits for its other servers, which are switched later.
+            Type = "exec";
+            RemainAfterExit = true;
+            ExecStart = "/bin/sh -c '${script}'";
+            RuntimeDirectory = "floe-cluster-jobs";
+            RuntimeDirectoryPreserve = "yes";
+            LoadCredential = lib.optional (token != null) "token:${token}";
+            Environment = lib.optional (token != null) "FLOE_TOKEN_FILE=%d/token";
+            Restart = "on-failure";
+            RestartSec = 30;
+            # It reads files and calls the agent, and needs nothing else.
+            DynamicUser = true;
+            IPAddressAllow = "localhost";
+            IPAddressDeny = "any";
+            RestrictAddressFamilies = "AF_INET AF_INET6";
+            UMask = "0077";
+          };
+        };
       };
 }

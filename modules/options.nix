@@ -460,7 +460,7 @@ in
         }
       '';
       description = ''
-        Jobs to run in the cluster. Each is a file (`.nix`, `.hcl`, `.nomad` or `.json`) or the attributes of `job.NAME`. The `floe-jobs` unit submits them at
+        Jobs to run in the cluster. Each is a file (`.nix`, `.hcl`, `.nomad` or `.json`) or the attributes of `job.NAME`. The `floe-cluster-jobs` unit submits them at
         boot and when a switch changes them. Declare each job on one host only. Jobs are world-readable in the Nix store.
         A `.nix` file gets `pkgs` and may hold several jobs. In attributes, strings are HCL templates unless the job sets `literal = true`.
         A package that a job refers to is installed only on the declaring host: use the `nix` driver, which fetches it on the node that runs the task.

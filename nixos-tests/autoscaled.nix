@@ -41,7 +41,7 @@ in
     {
       imports = [ nodes.control ];
       services.floe.settings.autoscaler.hcloud.address = "http://127.0.0.1:8099/v1";
-      # The Debian VMs' store has only what is listed here. This is the file that floe-jobs reads.
+      # The Debian VMs' store has only what is listed here. This is the file that floe-cluster-jobs reads.
       system.extraDependencies = [
         (pkgs.writeTextDir "node-pool-workers.json" (builtins.toJSON { node_pool.workers = { }; }))
       ];

@@ -49,5 +49,19 @@ import ./deployed.nix {
     next = "echo schema 2";
     broken = "echo no such table >&2; exit 1";
   };
+  # The host has a job of its own, which the same unit submits.
+  module =
+    { config, lib, ... }:
+    {
+      services.floe.jobs = lib.mkIf config.services.floe.enable {
+        sweep.group.sweep = {
+          count = 0;
+          task.sweep = {
+            driver = "exec";
+            config.command = "/bin/true";
+          };
+        };
+      };
+    };
   rebooted = [ "one" ];
 }

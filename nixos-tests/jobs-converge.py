@@ -26,6 +26,10 @@ with subtest("apply shows a migration's output, and returns once the app serves"
     t.assertEqual(page(admin, "192.168.1.2"), "first")
     t.assertIn("matches", diff("-jobs", 0))
 
+with subtest("one unit submits the host's jobs and the cluster's, each under its owner"):
+    wait_for("the host's job is there", lambda: ask(one, "/v1/job/sweep")["Meta"]["floe.declared-by"] == "one")
+    t.assertEqual(ask(one, "/v1/job/web")["Meta"]["floe.declared-by"], "cluster.test")
+
 with subtest("apply fails with its migration, also the second time"):
     declare("broken")
     output = apply(status=1)
@@ -40,9 +44,11 @@ with subtest("apply fails with its migration, also the second time"):
     serves("first")
 
 with subtest("a revert is a deployment, although its system was booted"):
+    one.succeed("floe job stop sweep >&2")
     one.shutdown()
     one.start()
     serves("first")
+    wait_for("the boot has submitted the host's job", lambda: not ask(one, "/v1/job/sweep")["Stop"])
     t.assertEqual(generation_of(one, "/run/booted-system"), "first")
     for name in ["next", "first"]:
         rebuild(one, name)
@@ -60,9 +66,10 @@ with subtest("a new generation of the running system is a deployment"):
     wait_for("the problem ends", lambda: not problems())
 
 with subtest("a manual change survives a restart of the agent and a switch"):
-    one.succeed("floe job stop web >&2 && systemctl restart floe.service")
+    one.succeed("floe job stop web >&2 && floe job stop sweep >&2 && systemctl restart floe.service")
     rebuild(one, "next")
     one.succeed("systemctl restart floe-cluster-jobs.service")
     wait_for("the unit has ended", lambda: one.get_unit_property("floe-cluster-jobs.service", "SubState") == "exited")
     t.assertTrue(ask(one, "/v1/job/web")["Stop"])
+    t.assertTrue(ask(one, "/v1/job/sweep")["Stop"])
     t.assertRegex(diff("-jobs", 2), r"web +default +changed")

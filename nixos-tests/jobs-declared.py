@@ -7,7 +7,7 @@ def job(name):
 
 
 def said():
-    return machine.succeed("journalctl --no-pager --boot --unit floe-jobs.service --output cat")
+    return machine.succeed("journalctl --no-pager --boot --unit floe-cluster-jobs.service --output cat")
 
 
 with subtest("what is declared is there after the boot"):
@@ -31,12 +31,17 @@ with subtest("what is not declared any more is stopped, and what was run by hand
     t.assertEqual(task(machine), pid)
 
 with subtest("what somebody ran by hand is not taken over"):
-    # The switch reports floe-jobs as failed if the refusal comes before the switch ends.
+    # The switch reports floe-cluster-jobs as failed if the refusal comes before the switch ends.
     switch(machine, "taken", statuses=(0, 4))
-    wait_for("it says so", lambda: "web" in said() and machine.get_unit_property("floe-jobs.service", "Result") == "exit-code")
+    wait_for("it says so", lambda: "web" in said() and machine.get_unit_property("floe-cluster-jobs.service", "Result") == "exit-code")
     t.assertNotIn("floe.declared-by", job("web").get("Meta") or {})
     t.assertEqual(task(machine), pid)
 
 with subtest("what comes back runs again"):
     switch(machine, "base")
     wait_for("it is there", lambda: not job("sweep")["Stop"] and job("sweep")["Priority"] == 50)
+
+with subtest("a stopped job is submitted again once the unit's record is deleted"):
+    wait_for("the unit has ended", lambda: machine.get_unit_property("floe-cluster-jobs.service", "SubState") == "exited")
+    machine.succeed("floe job stop sweep >&2", "rm /run/floe-cluster-jobs/host", "systemctl restart floe-cluster-jobs.service")
+    wait_for("it is there", lambda: not job("sweep")["Stop"])

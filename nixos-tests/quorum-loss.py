@@ -29,8 +29,8 @@ with subtest("a task that ends is started again without servers"):
     wait_for("there is another one", lambda: task(client1) != pid and page(server1, "client1") == "hello")
     pid = task(client1)
 
-with subtest("a stopped agent stays stopped when floe-jobs retries"):
-    server1.succeed("systemctl stop floe.service", "systemctl restart floe-jobs.service", timeout=60)
+with subtest("a stopped agent stays stopped when floe-cluster-jobs retries"):
+    server1.succeed("systemctl stop floe.service", "rm -f /run/floe-cluster-jobs/host", "systemctl restart floe-cluster-jobs.service", timeout=60)
     server1.require_unit_state("floe.service", "inactive")
 
 with subtest("what is left becomes a cluster of its own"):

@@ -28,8 +28,8 @@ with subtest("three servers begin a cluster"):
     wait_for("one leads", lambda: leader(server1) in NAMES)
 
 with subtest("declared jobs are reconciled although the agent's secrets came late"):
-    wait_for("floe-jobs has finished", lambda: server2.get_unit_property("floe-jobs.service", "SubState") == "exited")
-    t.assertEqual(server2.get_unit_property("floe-jobs.service", "NRestarts"), "0")
+    wait_for("floe-cluster-jobs has finished", lambda: server2.get_unit_property("floe-cluster-jobs.service", "SubState") == "exited")
+    t.assertEqual(server2.get_unit_property("floe-cluster-jobs.service", "NRestarts"), "0")
 
 with subtest("a server without a client has no rights"):
     status = server1.succeed(f"cat /proc/{agent(server1)}/status")

@@ -102,8 +102,6 @@ let
       declared = import ../nix/lib/declared-files.nix { inherit lib pkgs; };
       configs = builtins.attrValues nodes;
       inherit (config.services.floe.cluster) objectsText;
-      # The script submits the jobs, because it leaves some out.
-      manual = condition: lib.mkIf (host.isServer && condition) { wantedBy = mkForce [ ]; };
     in
     {
       imports = [
@@ -135,8 +133,8 @@ let
       };
       systemd.services = {
         floe.unitConfig.ConditionPathExists = "/var/lib/secrets/host-secret";
-        floe-jobs = manual true;
-        floe-cluster-jobs = manual (config.services.floe.cluster.jobs != null);
+        # The script submits the jobs, because it leaves some out.
+        floe-cluster-jobs = lib.mkIf host.isServer { wantedBy = mkForce [ ]; };
       };
       # On every VM, so that each has the packages of all jobs.
       environment.etc = lib.mapAttrs' (path: lib.nameValuePair "floe-rehearsal/${path}") (

@@ -56,8 +56,8 @@ let
     _: config: import ./unit.nix { inherit lib; } config.systemd.services.floe
   ) all;
   jobUnits = builtins.mapAttrs (
-    _: config: import ./unit.nix { inherit lib; } config.systemd.services.floe-jobs
-  ) (lib.filterAttrs (_: config: config.systemd.services ? floe-jobs) all);
+    _: config: import ./unit.nix { inherit lib; } config.systemd.services.floe-cluster-jobs
+  ) (lib.filterAttrs (_: config: config.systemd.services ? floe-cluster-jobs) all);
   templateJobs =
     assert
       builtins.readFile ../../templates/default/jobs.nix
@@ -71,13 +71,14 @@ let
   jobTexts = builtins.foldl' (found: config: found // config.services.floe.jobTexts) templateJobs (
     builtins.attrValues all
   );
-  # What a unit's command is given, without the store's paths at both ends.
+  # The arguments with which the unit submits the host's own jobs, without their directory.
   arguments =
     service:
-    let
-      words = builtins.filter builtins.isString (builtins.split " " service.serviceConfig.ExecStart);
-    in
-    lib.take (builtins.length words - 2) (builtins.tail words);
+    builtins.filter builtins.isString (
+      builtins.split " " (
+        builtins.head (builtins.match ".* (job reconcile .* -wait 10m) .*" service.serviceConfig.ExecStart)
+      )
+    );
   failed = config: map (a: a.message) (builtins.filter (a: !a.assertion) config.assertions);
 
   # The values of a set that differ from what is expected, each with its name.
@@ -149,8 +150,8 @@ let
           warnsAbout = map (warning: builtins.head (builtins.split ":" warning)) config.warnings;
           inherit (config) warnings;
         }
-        // lib.optionalAttrs (config.systemd.services ? floe-jobs) {
-          jobs = arguments config.systemd.services.floe-jobs;
+        // lib.optionalAttrs (config.systemd.services ? floe-cluster-jobs) {
+          jobs = arguments config.systemd.services.floe-cluster-jobs;
         };
       in
       map (m: "${name}: it is refused: ${m}") (failed config)

@@ -114,7 +114,7 @@ let
     servers-submit-jobs-and-clients-keep-their-packages = {
       found = ofTemplate (config: [
         (config.systemd.services ? floe-cluster-jobs)
-        (builtins.any (path: path.name or "" == "floe-jobs") config.system.extraDependencies)
+        (builtins.any (path: path.name or "" == "floe-job-packages") config.system.extraDependencies)
       ]);
       is = [
         [

@@ -246,7 +246,7 @@ let
       # What the initrd is built from.
       initrd = builtins.toJSON config.boot.initrd;
       folders =
-        lib.optionalAttrs (config.systemd.services ? floe-jobs) (folders config.services.floe)
+        lib.optionalAttrs (config.systemd.services ? floe-cluster-jobs) (folders config.services.floe)
         // lib.optionalAttrs (config.services.floe.cluster.jobs != null) (clusterJobs config)
         // builtins.listToAttrs (
           map (directory: lib.nameValuePair (plain directory) directory.files) (

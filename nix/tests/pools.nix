@@ -55,7 +55,7 @@ let
     config:
     builtins.concatLists (
       builtins.filter builtins.isList (
-        builtins.split "-owner ([^ ]+)" config.systemd.services.floe-jobs.serviceConfig.ExecStart
+        builtins.split "job reconcile -address [^ ]+ -owner ([^ ]+)" config.systemd.services.floe-cluster-jobs.serviceConfig.ExecStart
       )
     );
 in
