@@ -315,7 +315,7 @@ client {
   #   read_only = false       # true: no job may write it
   #   shared    = false       # true: other nodes have the same data; detected for network file systems
   # }
-  # External task drivers (docs/reference/drivers.md).
+  # External task drivers (docs/reference/external-drivers.md).
   # driver "plain" {
   #   socket = "/run/floe-plain/driver.sock"
   # }
@@ -409,7 +409,7 @@ client {
   #   file_folders                   = [] # directories from which jobs may fetch files
   # }
 
-  # Nix packages: docs/guide/deploy.md.
+  # Nix packages: docs/guide/nix-jobs.md.
   # nix {
   #   trust_nodes = false # accept packages from other nodes without a trusted signature
   # }

@@ -3,7 +3,7 @@
 
     plain.py SOCKET FOLDER     listens at SOCKET, and remembers in FOLDER what it runs
 
-docs/reference/drivers.md says what floe asks and expects. In a job:
+docs/reference/external-drivers.md says what floe asks and expects. In a job:
 
     driver = "plain"
     config { command = ["/bin/sleep", "60"] }

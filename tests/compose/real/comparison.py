@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 from machine import HERE, Failure, eventually, expect, sh
 from real.project import Docker, Floe, contains
 
-PAGE = HERE.parents[1] / "docs/reference/docker-differences.md"
+PAGE = HERE.parents[1] / "docs/reference/containers.md"
 Facts = dict[str, str]
 
 
@@ -76,7 +76,7 @@ def changes(project: Docker | Floe) -> Facts:
 
 def listed(heading: str) -> list[str]:
     """The patterns in the last column of the page's section."""
-    section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = PAGE.read_text().split(f"\n### {heading}\n")[1].split("\n#")[0]
     return [pattern for cell in re.findall(r"([^|]*)\|$", section, re.MULTILINE) for pattern in re.findall("`(.+?)`", cell)]
 
 
