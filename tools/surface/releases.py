@@ -1,14 +1,14 @@
-"""The recorded facts of the releases, and their comparison with those of a later tree."""
+"""The recorded facts of the previous release, and their comparison with those of a later tree."""
 
 import json
 import lzma
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import product
 from pathlib import Path
 
 RECORDS = Path(__file__).resolve().parents[2] / "formats/surface"
+RECORD = RECORDS / "previous.json.xz"
 
 
 @dataclass
@@ -16,57 +16,34 @@ class Release:
     facts: set[str]
     examples: dict[str, str]
 
-    def save(self, name: str) -> None:
-        number = len(list(RECORDS.glob("*.json.xz"))) + 1
-        path = next(RECORDS.glob(f"*.{name}.json.xz"), RECORDS / f"{number:02}.{name}.json.xz")
-        with lzma.open(path, "wt") as file:
+    def save(self) -> None:
+        with lzma.open(RECORD, "wt") as file:
             json.dump({"facts": sorted(self.facts), "examples": self.examples}, file, indent=0, sort_keys=True)
 
 
-def load() -> dict[str, Release]:
-    """The releases by name, oldest first."""
-    records = {path.name.split(".")[1]: json.loads(lzma.decompress(path.read_bytes())) for path in sorted(RECORDS.glob("*.json.xz"))}
-    if not records:
-        raise SystemExit(f"{RECORDS} has no release")
-    return {name: Release(set(record["facts"]), record["examples"]) for name, record in records.items()}
+def load() -> Release:
+    record = json.loads(lzma.decompress(RECORD.read_bytes()))
+    return Release(set(record["facts"]), record["examples"])
 
 
-def lost(released: set[str], current: set[str], aliases: dict[str, set[str]]) -> set[str]:
-    """The released facts that no longer hold. Requiring less is no break, nor is a type's new name while the old one is its alias."""
+def lost(released: set[str], current: set[str]) -> set[str]:
+    """The released facts that no longer hold. Requiring less is no break."""
     required = {match[1]: set(match[2].split()) for fact in current if (match := re.fullmatch("(.*) requires(.*)", fact))}
 
     def holds(fact: str) -> bool:
         subject, requires, names = fact.partition(" requires")
-        if requires:
-            return subject in required and required[subject] <= set(names.split())
-        if match := re.fullmatch(r"(rust \S+)(.*)", fact):
-            choices = [{word, *aliases.get(word, ())} for word in re.split(r"(\w+)", match[2])]
-            return any(match[1] + "".join(words) in current for words in product(*choices))
-        return False
+        return bool(requires) and subject in required and required[subject] <= set(names.split())
 
     return {fact for fact in released - current if not holds(fact)}
 
 
-def violations(breaks: set[str], exceptions: str, releases: dict[str, Release]) -> Iterator[str]:
-    """The breaks without an exception, and the exceptions that are stale or have no valid reason."""
-    remaining = set(breaks)
-    for paragraph in filter(None, re.split(r"\n\n+", re.sub(r"(?m)^#.*\n", "", exceptions).strip())):
-        reason, *facts = paragraph.splitlines()
-        match = re.fullmatch(r"(?:corrects|corrects nothing, shipped in (\w+)): \S.*", reason)
-        if not match or not facts or (match[1] and match[1] not in releases):
-            yield f"exceptions.txt: expected `corrects: WRONG RESULT` or `corrects nothing, shipped in RELEASE: TEXT`, then facts: {reason}"
-            continue
-        for fact in facts:
-            if fact not in remaining:
-                yield f"exceptions.txt: stale, remove it: {fact}"
-            elif match[1] and not precedes(fact, match[1], releases):
-                yield f"exceptions.txt: {match[1]} did not ship this break: {fact}"
-            remaining.discard(fact)
-    for fact in sorted(remaining):
-        yield f"no longer true ({', '.join(name for name, release in releases.items() if fact in release.facts)}): {fact}"
-
-
-def precedes(fact: str, name: str, releases: dict[str, Release]) -> bool:
-    """Whether only releases before `name` have the fact."""
-    names = list(releases)
-    return all(fact not in releases[later].facts for later in names[names.index(name) :])
+def violations(breaks: set[str], changelog: str) -> Iterator[str]:
+    """The breaks without an upgrade step. A step in the newest version's section names its facts by their start, in `<!-- breaks: TEXT -->`."""
+    newest = re.split(r"(?m)^## ", changelog)[1]
+    starts = tuple(re.findall(r"<!-- breaks: (.+?) -->", newest))
+    for start in starts:
+        if not any(fact.startswith(start) for fact in breaks):
+            yield f"CHANGELOG.md names a break that there is not: {start}"
+    for fact in sorted(breaks):
+        if not fact.startswith(starts):
+            yield f"no longer true: {fact}"

@@ -11,8 +11,7 @@ from pathlib import Path
 
 TOOL = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(TOOL))
-from releases import Release, load, lost, violations
-from rust_api import Api
+from releases import lost, violations
 
 OPENAPI = "crates/server/src/http/openapi.json"
 # A file, a pattern, its replacement, and the start of a fact that is lost.
@@ -28,18 +27,6 @@ EDITS = [
     ("modules/options.nix", "joinTokenFile =", "tokenFile =", "option services.floe.joinTokenFile"),
     ("flake.nix", "gpu = withPackage", "nvidia = withPackage", "flake nixosModules.gpu"),
     ("nix/lib/default.nix", r"pkgs \? null", "pkgs", "flake lib.evalJobs requires file"),
-    ("crates/api/src/lib.rs", "port: u16", "port: u32", "rust floe_api::operator_token_file fn(u16)"),
-    ("crates/api/src/lib.rs", "pub use query::Query", "pub(crate) use query::Query", "rust floe_api::Query type"),
-    ("crates/api/src/node.rs", r"(pub trait NodeApi.*\{)", r"\1 fn added(&self);", "rust floe_api::NodeApi requires"),
-    ("crates/api/src/route/table/uploads.rs", "PutUpload:", "AddUpload:", "rust floe_api::Route::PutUpload variant"),
-    ("crates/model/src/job.rs", "all_at_once", "atomic", "rust floe_model::Job.all_at_once"),
-    ("crates/model/src/job.rs", '"AllAtOnce"', '#[doc(hidden)] "AllAtOnce"', "rust floe_model::Job.all_at_once"),
-    ("crates/model/src/job.rs", "JobUiConfig", "JobUi", "rust floe_model::job::JobUiConfig type"),
-]
-# Changes that break nothing.
-HARMLESS = [
-    ("crates/model/src/job.rs", r"\bParameterizedJobConfig\b", "Parameters"),
-    ("crates/model/src/job.rs", r"\Z", "#[deprecated] pub type ParameterizedJobConfig = Parameters;"),
 ]
 # The arguments, what the wrapper does after the command, and a fact that is lost.
 WRAPPED = [
@@ -54,22 +41,13 @@ WRAPPED = [
 
 
 class Breaks(unittest.TestCase):
-    def test_only_new_types_are_non_exhaustive(self):
-        tree = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        for name in ("crates/api", "crates/model"):
-            shutil.copytree(TOOL.parents[1] / name, tree / name)
-        file = tree / "crates/api/src/releases.rs"
-        file.write_text(file.read_text().replace("pub struct Repeat", "#[non_exhaustive] pub struct Repeat") + "pub enum Added { A }")
-        found = Api(tree).extensibility({fact for release in load().values() for fact in release.facts})
-        self.assertEqual([line.split()[0] for line in found], ["floe_api::releases::Added", "floe_api::releases::RepeatRequest"])
-
     def test_each_kind_of_break_is_reported(self):
         tree, root = Path(self.enterContext(tempfile.TemporaryDirectory())), TOOL.parents[1]
-        for name in ["crates/api", "crates/model", "crates/server/src/http", "docs/reference", "examples", "hosts", "modules", "nix", "nixos-tests", "templates"]:
+        for name in ["crates/server/src/http", "docs/reference", "examples", "hosts", "modules", "nix", "nixos-tests", "templates"]:
             shutil.copytree(root / name, tree / name)
-        for name in ("flake.nix", "Cargo.toml"):
+        for name in ("flake.nix", "Cargo.toml", "CHANGELOG.md"):
             shutil.copy(root / name, tree)
-        for name, pattern, replacement, *_ in EDITS + HARMLESS:
+        for name, pattern, replacement, *_ in EDITS:
             text, count = re.subn(pattern, replacement, (tree / name).read_text())
             self.assertTrue(count, f"{name} has no {pattern}")
             (tree / name).write_text(text)
@@ -79,28 +57,19 @@ class Breaks(unittest.TestCase):
         wrapper.chmod(0o755)
         result = subprocess.run([sys.executable, "-B", TOOL, wrapper, "--tree", tree], stdout=subprocess.PIPE, text=True, check=False)
         self.assertEqual(result.returncode, 1)
-        self.assertEqual([fact for *_, fact in EDITS + WRAPPED if f"): {fact}" not in result.stdout], [])
-        self.assertEqual(re.findall(".*ParameterizedJobConfig.*", result.stdout), [])
+        self.assertEqual([fact for *_, fact in EDITS + WRAPPED if f"no longer true: {fact}" not in result.stdout], [])
 
     def test_requiring_less_is_no_break(self):
         released = {"flake f requires a b"}
-        self.assertEqual(lost(released, {"flake f requires a"}, {}), set())
-        self.assertEqual(lost(released, {"flake f requires a c"}, {}), released)
-        self.assertEqual(lost(released, set(), {}), released)
+        self.assertEqual(lost(released, {"flake f requires a"}), set())
+        self.assertEqual(lost(released, {"flake f requires a c"}), released)
+        self.assertEqual(lost(released, set()), released)
 
-    def test_exceptions_are_current_and_give_a_true_reason(self):
-        releases = {"one": Release({"old"}, {}), "two": Release({"new"}, {})}
-        for breaks, text, expected in [
-            ({"new"}, "# A comment.\n\ncorrects: a wrong sum\nnew\n", "^$"),
-            ({"old"}, "corrects nothing, shipped in two: renamed\nold", "^$"),
-            ({"new", "old"}, "corrects: a wrong sum\nnew", r"^no longer true \(one\): old$"),
-            (set(), "corrects: a wrong sum\nnew", "stale"),
-            ({"new"}, "corrects:\nnew", "expected"),
-            ({"new"}, "corrects nothing, shipped in three: renamed\nnew", "expected"),
-            ({"new"}, "corrects nothing, shipped in two: renamed\nnew", "did not ship"),
-            ({"new"}, "corrects nothing, shipped in one: renamed\nnew", "did not ship"),
-        ]:
-            self.assertRegex("\n".join(violations(breaks, text, releases)), expected)
+    def test_a_break_needs_a_step_in_the_newest_version(self):
+        changelog = "# Changelog\n## 2\nUse -b. <!-- breaks: flag -a -->\n## 1\n<!-- breaks: flag -c -->"
+        self.assertEqual(list(violations({"flag -a alone"}, changelog)), [])
+        self.assertEqual(list(violations({"flag -a", "flag -c"}, changelog)), ["no longer true: flag -c"])
+        self.assertRegex("".join(violations(set(), changelog)), "a break that there is not")
 
 
 if len(sys.argv) < 2:
