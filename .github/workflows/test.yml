@@ -22,11 +22,13 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          fetch-depth: 0
       - uses: actions/cache@v5
         with:
           path: |
             /var/cache/floe-lanes/linux-*
             /var/cache/floe-nix
+            /var/cache/floe-tools/cargo
           key: tools-${{ hashFiles('tests/lanes/kernel.sh', 'tests/lanes/uml.config', 'nix/get-*') }}
       # A checkout gives the sources new times, so only the dependencies are worth keeping.
       - uses: actions/cache@v5

@@ -205,7 +205,7 @@ const LAYERS: &[Layer] = &[
 ];
 
 /// Libraries that only one crate may use directly, with that owner. deny.toml enforces the same for the whole graph.
-pub(crate) const LIBRARY_OWNERS: &[(&str, &str)] = &[
+const LIBRARY_OWNERS: &[(&str, &str)] = &[
     ("redb", "store"),
     ("openraft", "consensus"),
     ("rcgen", "pki"),

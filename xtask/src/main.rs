@@ -3,24 +3,20 @@
 //! | name | checks that |
 //! |---|---|
 //! | `layers` | crates depend on each other only as ARCHITECTURE.md allows, pure crates stay pure, shared helpers are used, tasks are supervised, and the client's modules have no import cycles |
-//! | `deps` | dependencies follow deny.toml: licences, sources, duplicates and library owners |
 //! | `formats [ROOT]` | every change to a stored type is recorded in formats/, with a version gate |
-//! | `again LOG [CARGO ARGS]` | the possibly flaky tests that failed in this `cargo test` output pass in isolation |
 //!
-//! Every check is a function from its input (`cargo metadata`, source text, deny.toml) to a list of violations. All reading and printing
+//! Every check is a function from its input (`cargo metadata` or source text) to a list of violations. All reading and printing
 //! happens here; the checks have no side effects and are tested with injected violations.
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout)]
 
 mod cycles;
-mod deps;
 mod formats;
 mod headers;
 mod layers;
 mod metadata;
 mod phrases;
 mod purity;
-mod retry;
 mod scan;
 mod schema;
 mod shared;
@@ -28,14 +24,14 @@ mod spawns;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 
 use crate::layers::Kind;
 use crate::metadata::Graph;
 
-const USAGE: &str = "usage: cargo run -p xtask -- layers | deps | formats [ROOT] | again LOG [CARGO ARGS]";
+const USAGE: &str = "usage: cargo run -p xtask -- layers | formats [ROOT]";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -59,10 +55,8 @@ fn run(args: &[&str]) -> Result<Vec<String>> {
     let root = workspace_root()?;
     match args {
         ["layers"] => check_layers(&root),
-        ["deps"] => check_deps(&root),
         ["formats"] => check_formats(&root),
         ["formats", root] => check_formats(Path::new(root)),
-        ["again", log, cargo_args @ ..] => retry_failed_tests(&root, Path::new(log), cargo_args),
         ["-h" | "--help" | "help"] => {
             println!("{USAGE}");
             Ok(Vec::new())
@@ -101,15 +95,6 @@ fn check_layers(root: &Path) -> Result<Vec<String>> {
     Ok(violations)
 }
 
-fn check_deps(root: &Path) -> Result<Vec<String>> {
-    let graph = Graph::load(root)?;
-    let path = root.join("deny.toml");
-    let text = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-    let policy = deps::Policy::parse(&text)?;
-    println!("deps: {} packages; known vulnerabilities (advisories) are not looked up here, `cargo deny check` does", graph.packages.len());
-    Ok(deps::check(&policy, &graph))
-}
-
 fn check_formats(root: &Path) -> Result<Vec<String>> {
     let sources = read_sources(&root.join("crates"))?.into_iter();
     let sources = sources.map(|(path, text)| (path.strip_prefix("crates").unwrap_or(&path).display().to_string(), text)).collect();
@@ -122,33 +107,6 @@ fn check_formats(root: &Path) -> Result<Vec<String>> {
         }
     }
     Ok(formats::check(&formats::SourceSchema::read(&sources)?, &records))
-}
-
-/// Retries failed tests serially, and reports those that pass as flaky.
-fn retry_failed_tests(root: &Path, log: &Path, cargo_args: &[&str]) -> Result<Vec<String>> {
-    let text = std::fs::read(log).with_context(|| format!("read {}", log.display()))?;
-    let targets = match retry::plan(&String::from_utf8_lossy(&text)) {
-        Ok(targets) => targets,
-        Err(reason) => return Ok(vec![format!("no failed test is run again: {reason}")]),
-    };
-    let mut violations = Vec::new();
-    for retry::Retry { target, tests } in targets {
-        // Select the whole workspace, as in the first run: a subset would resolve different features and rebuild everything.
-        let mut cargo = Command::new("cargo");
-        cargo.current_dir(root).args(["test", "--workspace", "--test", &target]).args(cargo_args);
-        let run =
-            cargo.args(["--", "--exact", "--test-threads=1"]).args(&tests).stderr(Stdio::inherit()).output().context("run cargo test")?;
-        let output = String::from_utf8_lossy(&run.stdout);
-        print!("{output}");
-        for test in tests {
-            if retry::has_passed(&output, &test) {
-                println!("FLAKY: {test} of {target} failed beside others and passed alone");
-            } else {
-                violations.push(format!("{test} of {target} failed twice"));
-            }
-        }
-    }
-    Ok(violations)
 }
 
 /// The root of the workspace that this binary was built in, regardless of the working directory.

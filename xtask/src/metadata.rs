@@ -30,10 +30,6 @@ pub(crate) struct Dependency {
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) version: String,
-    /// The SPDX licence expression from the manifest.
-    pub(crate) license: Option<String>,
-    /// Where it was fetched from; `None` for a package of this workspace.
-    pub(crate) source: Option<String>,
     /// The directory of its manifest.
     pub(crate) directory: PathBuf,
     pub(crate) is_member: bool,
@@ -144,8 +140,6 @@ fn parse_package(package: &Value, is_member: bool) -> Result<Package> {
     Ok(Package {
         name: string_field(package, "name").context("cargo metadata: a package has no name")?,
         version: string_field(package, "version").unwrap_or_default(),
-        license: string_field(package, "license"),
-        source: string_field(package, "source"),
         directory: manifest.parent().unwrap_or(&manifest).to_path_buf(),
         is_member,
         declared: array_field(package, "dependencies")
@@ -205,15 +199,7 @@ pub(crate) mod tests {
 
     fn package(name: &str) -> Package {
         let is_member = name == "floe" || name.starts_with("floe-");
-        let source = (!is_member).then(|| "registry+https://github.com/rust-lang/crates.io-index".to_owned());
-        Package {
-            name: name.to_owned(),
-            version: "1.0.0".to_owned(),
-            license: Some("MIT".to_owned()),
-            source,
-            is_member,
-            ..Package::default()
-        }
+        Package { name: name.to_owned(), version: "1.0.0".to_owned(), is_member, ..Package::default() }
     }
 
     #[test]

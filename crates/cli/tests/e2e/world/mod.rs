@@ -30,7 +30,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU32, Ordering},
         mpsc::{self, RecvTimeoutError},
     },
@@ -77,9 +77,6 @@ pub(crate) struct World {
     expected_errors: Mutex<Vec<String>>,
 }
 
-/// Held by the single world whose agents use the default cgroup.
-static DEFAULT_CGROUP: Mutex<()> = Mutex::new(());
-
 /// Runs a test in a new world, and fails it if it leaks anything.
 pub(crate) fn world(test: impl FnOnce(&World) + Send) {
     run(false, test);
@@ -88,7 +85,9 @@ pub(crate) fn world(test: impl FnOnce(&World) + Send) {
 /// Like [`world`], for tests of `floe up` and `-dev`, which take no configuration and therefore use the default cgroup. These tests run one
 /// at a time.
 pub(crate) fn world_with_defaults(test: impl FnOnce(&World) + Send) {
-    let _guard = DEFAULT_CGROUP.lock().unwrap_or_else(PoisonError::into_inner);
+    // A file, because nextest runs each test in a process of its own.
+    let lock = File::create(std::env::temp_dir().join("floe-e2e-default-cgroup.lock")).unwrap();
+    lock.lock().unwrap();
     run(true, test);
 }
 
