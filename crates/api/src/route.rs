@@ -106,12 +106,6 @@ impl Route {
         matches!(self.spec().served_by, ServedBy::Node | ServedBy::Owner)
     }
 
-    /// Whether the route gives access to a node's workloads beyond logs, signals and restarts. Client-only agents never forward such
-    /// requests.
-    pub fn enters_nodes(&self) -> bool {
-        self.spec().is_restricted() && (self.is_of_node() || self.spec().options.websocket)
-    }
-
     /// Whether the route accepts an idempotency token.
     pub fn takes_request_id(&self) -> bool {
         self.spec().options.idempotent

@@ -185,7 +185,7 @@ impl BackupPolicy {
 }
 
 impl crate::Job {
-    /// Whether the job needs [`DATABASES_SINCE`].
+    /// Whether the job has backups that start a scratch job, or mounts a volume with several writers.
     pub fn uses_database_features(&self) -> bool {
         self.task_groups.iter().any(|group| group.backup.as_ref().is_some_and(BackupPolicy::uses_scratch))
             || self.has_task(|task| crate::container::compose::volume_mounts(task).any(crate::data_volume::is_shared_mount))

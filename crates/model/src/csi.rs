@@ -300,11 +300,6 @@ impl TaskGroup {
     pub fn has_csi_volumes(&self) -> bool {
         self.volumes.values().any(|request| request.volume_type == CSI)
     }
-
-    /// Whether the group requests a CSI volume or runs a CSI plugin.
-    pub fn uses_csi(&self) -> bool {
-        self.has_csi_volumes() || self.tasks.iter().any(|task| task.csi_plugin_config.is_some())
-    }
 }
 
 impl VolumeRequest {

@@ -86,7 +86,7 @@ impl TaskGroup {
 }
 
 impl Job {
-    /// Whether the job needs [`FAILOVER_SINCE`].
+    /// Whether the job has a `failover` block, an archive or a role check.
     pub fn uses_failover_features(&self) -> bool {
         let has_role_check = |group| group_services(group).flat_map(|service| &service.checks).any(|check| check.role.is_some());
         self.task_groups.iter().any(|group| group.failover.is_some() || group.has_archive() || has_role_check(group))

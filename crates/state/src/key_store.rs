@@ -57,11 +57,6 @@ impl KeyStore {
         self.sessions.values().map(|session| session.expires).min()
     }
 
-    /// Whether an allocation has a session.
-    pub fn has_session(&self, alloc: &AllocId) -> bool {
-        self.sessions.values().any(|session| session.alloc == *alloc)
-    }
-
     pub(crate) fn expire(&mut self, now: Timestamp, index: u64) {
         self.end_sessions(|_, session| session.expires <= now, index);
     }

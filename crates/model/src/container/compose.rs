@@ -112,7 +112,7 @@ pub fn has_finished(task: &Task, state: &TaskState) -> bool {
     state.state == TaskPhase::Dead && !state.failed && may_exit(task)
 }
 
-/// Whether the task needs [`COMPOSE_ATTRIBUTE`] and [`COMPOSE_SINCE`].
+/// Whether the task needs [`COMPOSE_ATTRIBUTE`] on its node.
 pub fn has_compose_settings(task: &Task) -> bool {
     Compose::of(task).is_some() || volume_mounts(task).any(|mount| volume_option(mount, "subpath").is_some())
 }

@@ -116,11 +116,6 @@ impl Service {
             (!is_plain && !hostnames.is_empty()).then(|| Box::new(Exposure { hostnames: hostnames.clone(), settings, revision }));
         (hostnames, exposure)
     }
-
-    /// Whether the service needs cluster version [`INGRESS_ROUTES_SINCE`].
-    pub fn uses_ingress_routes(&self) -> bool {
-        self.ingress.is_some() || self.hostnames.iter().any(|host| super::ingress::is_wildcard(host))
-    }
 }
 
 /// Whether an instance is a canary that has not been promoted.
