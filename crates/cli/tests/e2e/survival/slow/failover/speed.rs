@@ -1,4 +1,4 @@
-//! pgbench on a replicated database, beside the same Patroni without floe. With `--nocapture`, it prints the row of SPECIFICATION.md.
+//! `./dev bench pgbench`: a replicated database beside the same Patroni without floe. It prints the row of SPECIFICATION.md.
 
 use super::shop::{Shop, on_machines};
 use crate::{command::Running, world::eventually};
