@@ -7,13 +7,13 @@ use crate::{
         blocks, config_strings,
         network_volume::{NetworkVolume, is_writable, network_mounts},
     },
-    data_volume::DataVolume,
+    data_volume::{DataVolume, mounted_named_volumes},
     ids::{DEFAULT_NAMESPACE, alloc_name},
-    service::{Service, ingress::claimed_hostnames},
+    service::{Service, ingress::claimed_hostnames, requirements::group_services},
     validate::runs_images,
     volume::HOST_VOLUME,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The metadata key that marks a namespace as a stage.
 pub const STAGE_KEY: &str = "floe.stage";
@@ -49,18 +49,37 @@ pub fn written_volumes<'j>(jobs: impl IntoIterator<Item = &'j Job>) -> Vec<DataV
     all
 }
 
-/// Moves the jobs of one file into a stage.
+/// Checks jobs, each with the namespace that its file gives it, that go into one stage. A stage has one namespace, so the volumes `db`
+/// of two namespaces would become one volume there.
+///
+/// # Errors
+/// If two namespaces have a named volume or a service of the same name.
+pub fn check_distinct<'j>(jobs: impl IntoIterator<Item = (&'j str, &'j Job)>) -> Result<(), String> {
+    let mut seen = BTreeMap::new();
+    for (namespace, job) in jobs {
+        let namespace = if namespace.is_empty() { DEFAULT_NAMESPACE } else { namespace };
+        for group in &job.task_groups {
+            let volumes = group.tasks.iter().flat_map(|task| mounted_named_volumes(task, &alloc_name(&job.id, &group.name, 0)));
+            // The other names are made from the job's own.
+            let services = group_services(group).map(|service| service.name.clone()).filter(|name| !name.is_empty() && !name.contains('$'));
+            for (kind, name) in volumes.map(|name| ("volume", name)).chain(services.map(|name| ("service", name))) {
+                let other = *seen.entry((kind, name.clone())).or_insert(namespace);
+                if other != namespace {
+                    return Err(format!(
+                        "the namespaces {other:?} and {namespace:?} each have a {kind} {name:?}, and a stage has one namespace: rename one, \
+                         or give each namespace a file and a stage of its own"
+                    ));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Moves the jobs of one file, which may name its app, into a stage.
 ///
 /// # Errors
 /// If a job would still share data with the original.
-pub fn apply(stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
-    apply_to_app(None, stage, jobs)
-}
-
-/// Like [`apply`], for a file that may name its app.
-///
-/// # Errors
-/// As [`apply`].
 pub fn apply_to_app(app: Option<&str>, stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
     let namespace = crate::app::namespace_of(app, Some(stage)).unwrap_or_default();
     let requests = jobs.iter_mut().flat_map(|job| &mut job.task_groups).flat_map(|group| group.volumes.values_mut());
@@ -168,6 +187,21 @@ mod tests {
 
     fn job(group: Value) -> Job {
         crate::wire::from_value(json!({ "ID": "shop", "Namespace": "prod", "TaskGroups": [group] })).unwrap().value
+    }
+
+    fn apply(stage: &str, jobs: &mut [&mut Job]) -> Result<(), String> {
+        apply_to_app(None, stage, jobs)
+    }
+
+    #[test]
+    fn two_namespaces_bring_no_name_twice() {
+        let mount = json!({ "type": "volume", "source": "db", "target": "/db" });
+        let volume = job(json!({ "Tasks": [{ "Driver": "docker", "Config": { "mount": [mount] } }] }));
+        let [service, own] = ["db", "${JOB}"].map(|name| job(json!({ "Services": [{ "Name": name }] })));
+        let accepts = |one, two| check_distinct([one, two]).is_ok();
+        assert!(!accepts(("a", &volume), ("b", &volume)) && !accepts(("a", &service), ("b", &service)));
+        assert!(accepts(("", &volume), ("default", &volume)) && accepts(("a", &volume), ("b", &service)));
+        assert!(accepts(("a", &own), ("b", &own)));
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub(super) struct Source {
     pub(super) job: Job,
     /// The app that the file names.
     pub(super) app: Option<String>,
+    /// The namespace that the file gives the job, if a stage has replaced it.
+    pub(super) unstaged_namespace: String,
     pub(super) submission: Option<JobSubmission>,
     pub(super) directives: Directives,
     /// Whether Nix built the job, so that it may refer to store paths that the cluster lacks.
@@ -97,6 +99,12 @@ pub(super) fn common_app(sources: &[Source]) -> anyhow::Result<Option<String>> {
     Ok(app)
 }
 
+/// Fails if a stage would merge what the sources keep in different namespaces.
+pub(super) fn check_stage(sources: &[Source]) -> anyhow::Result<()> {
+    let jobs = sources.iter().map(|source| (source.unstaged_namespace.as_str(), &source.job));
+    floe_model::stage::check_distinct(jobs).map_err(|reason| anyhow!(reason))
+}
+
 /// Takes the values that only a build may use out of the sources' submissions, which every reader of a job sees. A variable can reach a
 /// build argument in any form, so only the flags whose values are in the jobs anyway stay.
 pub(super) fn hide_build_arguments(sources: &mut [Source], dockerfiles: &Dockerfiles) -> anyhow::Result<()> {
@@ -136,6 +144,8 @@ pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<Buil
     };
     let app = super::connect::for_app(global, common_app(&sources)?.as_deref())?.named_app;
     if let Some(stage) = &global.stage {
+        sources.iter_mut().for_each(|source| source.unstaged_namespace = source.job.namespace.to_string());
+        check_stage(&sources)?;
         let mut jobs: Vec<_> = sources.iter_mut().map(|source| &mut source.job).collect();
         floe_model::stage::apply_to_app(app.as_deref(), stage, &mut jobs).map_err(|reason| anyhow!(reason))?;
         // Run again from the web UI, the file would have the original's host names and volumes.
@@ -232,6 +242,7 @@ impl<'a> SourceFile<'a> {
         floe_model::release::dependencies_first(parsed.jobs)
             .into_iter()
             .map(|job| Source {
+                unstaged_namespace: String::new(),
                 directives: parsed.directives.remove(&job.key()).unwrap_or_default(),
                 job,
                 app: parsed.app.clone(),

@@ -66,3 +66,20 @@ fn a_file_makes_one_release_for_each_of_its_namespaces() {
         }
     });
 }
+
+#[test]
+fn a_stage_does_not_merge_the_volumes_of_two_namespaces() {
+    world(|world| {
+        let agent = world.start_agent("n1");
+        let job = |id: &str| {
+            let config = r#"{ image = "none"; mount = [ { type = "volume"; source = "files"; target = "/files"; } ]; }"#;
+            format!(r#"job.{id} = {{ namespace = "{id}"; group.g.task.t = {{ driver = "docker"; config = {config}; }}; }};"#)
+        };
+        let file = |name: &str, jobs: String| world.file(name, format!("{{ {jobs} }}")).display().to_string();
+        let (a, b, both) = (file("a.nix", job("a")), file("b.nix", job("b")), file("both.nix", job("a") + &job("b")));
+        for files in [vec![both.as_str()], vec![&a, &b]] {
+            world.floe(&[&["deploy", "-stage", "qa"], &files[..]].concat()).fails(1, &[r#""a" and "b" each have a volume "files""#]);
+        }
+        assert_eq!(agent.api().get("/v1/jobs?namespace=*"), serde_json::json!([]));
+    });
+}

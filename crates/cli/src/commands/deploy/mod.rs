@@ -39,6 +39,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
             all.push(source);
         }
     }
+    source::check_stage(&all)?;
     source::hide_build_arguments(&mut all, &dockerfiles)?;
     anyhow::ensure!(!args.pull || !dockerfiles.is_empty(), "-pull is for Compose projects and build blocks");
     let global = &select_app(global, source::common_app(&all)?.as_deref(), args)?;

@@ -47,7 +47,7 @@ pub(super) fn request(sources: &[Source], left_out: Vec<JobId>, file: &Path, arg
     }
 }
 
-/// The jobs of each namespace and region with its client, in the file's order. Each makes one release.
+/// The jobs of each namespace and region with its client, in the order of the jobs. Each makes one release.
 fn by_place(client: &ApiClient, sources: Vec<Source>) -> Vec<(ApiClient, Vec<Source>)> {
     let place = |client: &ApiClient| (client.namespace().unwrap_or(DEFAULT_NAMESPACE).to_owned(), client.region().map(str::to_owned));
     let mut groups = Vec::<(ApiClient, Vec<Source>)>::new();
