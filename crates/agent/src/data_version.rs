@@ -2,10 +2,10 @@
 //! databases.
 
 use anyhow::{Context, ensure};
-use floe_consensus::{Consensus, DataDir, upgrade_advice};
+use floe_consensus::{Consensus, DataDir};
 use floe_errors::IfExists;
 use floe_os::Durability;
-use floe_state::command::{CLUSTER_VERSION, PREVIOUS_VERSION};
+use floe_state::command::{CLUSTER_VERSION, PREVIOUS_VERSION, upgrade_advice};
 use std::{path::Path, time::Duration};
 
 const FILE: &str = "cluster-version";

@@ -122,7 +122,7 @@ pub enum ProposeError {
     },
     /// Some servers do not support the command yet. It had no effect.
     #[error(
-        "propose {command}: this needs cluster version {needed}, and the cluster runs version {present}: {}", upgrade_advice(*.present)
+        "propose {command}: this needs cluster version {needed}, and the cluster runs version {present}: {}", floe_state::command::upgrade_advice(*.present)
     )]
     NotYetSupported {
         /// The command's name.
@@ -236,14 +236,4 @@ pub enum ReadError {
         /// The reason the server stopped.
         reason: StopReason,
     },
-}
-
-/// How a cluster gets beyond this version.
-pub fn upgrade_advice(version: u32) -> &'static str {
-    if version < floe_state::command::PREVIOUS_VERSION {
-        "that is too old for a rolling upgrade, so stop floe on all servers, upgrade every agent, and start them; tasks keep running. Remove \
-         a server that is gone with floe operator raft remove-peer"
-    } else {
-        "upgrade or remove the older servers (floe server members), and then run floe operator upgrade finalize"
-    }
 }

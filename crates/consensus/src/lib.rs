@@ -86,7 +86,7 @@ pub use cluster_id::ClusterId;
 pub use config::{Config, Start};
 pub use consensus::{Consensus, Proposed};
 pub use divergence::Divergence;
-pub use error::{OpenError, ProposeError, ReadError, StopReason, TooOld, upgrade_advice};
+pub use error::{OpenError, ProposeError, ReadError, StopReason, TooOld};
 pub use floe_store::{DataDir, DataDirError, Position};
 pub use leadership::Leadership;
 pub use membership::{ChangeError, Member};

@@ -93,6 +93,7 @@ kinds! {
     ServerUnhealthy = "server-unhealthy" in "quorum",
     QuorumMargin = "quorum-margin" in "quorum",
     NoLeader = "no-leader" in "leader",
+    ServersOutdated = "servers-outdated" in "version",
     RegionUnreachable = "region-unreachable" in "link",
     AuthoritativeRegionMismatch = "authoritative-region-mismatch" in "authoritative",
     ReplicationStalled = "replication-stalled" in "replication",

@@ -27,6 +27,21 @@ pub const CLUSTER_VERSION: u32 = 18;
 /// The cluster version of the previous release, which is the oldest at which a cluster serves. Only `apply` sees earlier ones, in old logs.
 pub const PREVIOUS_VERSION: u32 = 17;
 
+/// Whether this build takes no write at a cluster version, as beside servers from before the previous release. A new cluster has 0.
+pub fn is_too_old(version: u32) -> bool {
+    (1..PREVIOUS_VERSION).contains(&version)
+}
+
+/// How a cluster gets beyond this version.
+pub fn upgrade_advice(version: u32) -> &'static str {
+    if version < PREVIOUS_VERSION {
+        "that is too old for a rolling upgrade, so stop floe on all servers, upgrade every agent, and start them; tasks keep running. Remove \
+         a server that is gone with floe operator raft remove-peer"
+    } else {
+        "upgrade or remove the older servers (floe server members), and then run floe operator upgrade finalize"
+    }
+}
+
 /// The time and randomness that the leader adds to an entry, so that applying it is deterministic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {

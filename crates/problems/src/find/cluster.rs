@@ -131,6 +131,16 @@ pub fn no_leader(since: Timestamp) -> Problem {
     Problem { start_time: since, ..finding.problem }
 }
 
+/// The problem that a server reports by itself while it runs beside servers that are too old. It cannot be stored, like any other write.
+pub fn outdated_servers(state: &State) -> Option<Finding> {
+    let version = state.cluster_version();
+    floe_state::command::is_too_old(version).then(|| {
+        Finding::new(cluster("servers"), Kind::ServersOutdated, Severity::Critical, "This server takes no writes beside its older peers")
+            .cause(format!("The cluster has version {version}: {}.", floe_state::command::upgrade_advice(version)))
+            .next("Upgrade with all servers stopped.", "floe operator upgrade status")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,7 +30,7 @@ mod turns;
 mod volume_data;
 mod volumes;
 
-pub use cluster::no_leader;
+pub use cluster::{no_leader, outdated_servers};
 pub use conditions::secret_unusable;
 pub use regions::{LinkedRegion, Regions};
 pub use scaling::ScalingErrors;

@@ -6,7 +6,11 @@ use floe_model::{
     KeyId, Sealed, StringMap, Variable, VariableKey,
     variable::{self, check_items},
 };
-use floe_state::{Command, State, variables::VariableChange};
+use floe_state::{
+    Command, State,
+    command::{is_too_old, upgrade_advice},
+    variables::VariableChange,
+};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -41,7 +45,10 @@ async fn wait_for_key(server: &Server, find: impl Fn(&State) -> Option<KeyId>) -
             (None, _) => ("the cluster has no root key yet: try again in a few seconds".to_owned(), false),
         };
         if is_final || Instant::now() >= deadline {
-            return Err(Failure::internal(reason));
+            // Keys are decrypted by a controller, and none runs at such a version.
+            let version = server.view().cluster_version();
+            let too_old = is_too_old(version).then(|| format!("the cluster runs version {version}: {}", upgrade_advice(version)));
+            return Err(Failure::internal(too_old.unwrap_or(reason)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

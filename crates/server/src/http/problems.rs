@@ -42,10 +42,10 @@ pub(super) fn open_problems(ctx: &Ctx, state: &State) -> Result<Vec<Arc<Problem>
         problems.push(Arc::new(find::no_leader(server.now().plus(Nanos(-Nanos::from_std(server.consensus().last_contact()).0)))));
     }
     let own = find::controllers::check(server.consensus().id().as_str(), &server.config().name, &faults_tag(server));
-    Ok(with_unstored(problems, own, server.now()))
+    Ok(with_unstored(with_unstored(problems, own, server.now()), find::outdated_servers(state), server.now()))
 }
 
-/// Adds a fault of controllers. It is never stored if the faulty one is the one that stores problems.
+/// Adds a problem that may keep itself from being stored, such as a fault of the controller that stores problems.
 fn with_unstored(mut problems: Vec<Arc<Problem>>, found: Option<Finding>, now: Timestamp) -> Vec<Arc<Problem>> {
     let unstored = found.filter(|found| problems.iter().all(|problem| problem.id != found.problem.id));
     problems.extend(unstored.map(|found| Arc::new(Problem { start_time: now, ..found.problem })));

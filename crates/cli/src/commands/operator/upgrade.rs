@@ -10,6 +10,7 @@ use floe_api::{
     route::endpoint,
     upgrade::{JoiningVolume, UpgradeStatus},
 };
+use floe_state::command::{CLUSTER_VERSION, is_too_old, upgrade_advice};
 use std::process::ExitCode;
 
 pub(in crate::commands) fn command(global: &Global, command: &UpgradeCommand) -> anyhow::Result<ExitCode> {
@@ -44,7 +45,9 @@ async fn finalize(client: &ApiClient) -> anyhow::Result<View> {
 
 fn describe(status: &UpgradeStatus) -> View {
     let UpgradeStatus { cluster_version, target_version, outdated_servers, outdated_clients, .. } = status;
-    let next = if status.can_finalize() {
+    let next = if is_too_old(*cluster_version) {
+        format!("For version {CLUSTER_VERSION}, {}.", upgrade_advice(*cluster_version))
+    } else if status.can_finalize() {
         format!("The upgrade to version {target_version} becomes final within a day, or with: floe operator upgrade finalize{REGION}")
     } else if outdated_servers.is_empty() {
         "No upgrade is pending.".to_owned()

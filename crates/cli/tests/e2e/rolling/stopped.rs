@@ -4,9 +4,10 @@ mod slow {
     use crate::{
         cluster::{three_servers_from, wait_voters, write_retrying},
         data_dirs::files::on_node,
+        files::floe,
         job::{batch, web},
         keyring::kek,
-        world::world,
+        world::{eventually, world},
     };
     use floe_state::command::{CLUSTER_VERSION, PREVIOUS_VERSION};
     use serde_json::json;
@@ -14,6 +15,15 @@ mod slow {
 
     #[test]
     fn tasks_run_on_while_all_servers_are_stopped_and_upgraded() {
+        upgrade(false);
+    }
+
+    #[test]
+    fn a_server_that_is_upgraded_beside_old_ones_names_the_procedure() {
+        upgrade(true);
+    }
+
+    fn upgrade(starts_one_early: bool) {
         world(|world| {
             let key = kek(world, "a.kek");
             let servers = three_servers_from(world, |builder| {
@@ -34,6 +44,20 @@ mod slow {
                 api.try_get("/v1/operator/upgrade").is_none_or(|status| status["ClusterVersion"].as_u64() < Some(PREVIOUS_VERSION.into()));
             let check = || world.floe(&["operator", "upgrade", "check", "-data-dir", servers[0].data().to_str().unwrap()]);
             assert_eq!(check().stderr.contains("stop floe on all servers"), is_old);
+
+            if is_old && starts_one_early {
+                let hasty = &servers[0];
+                assert!(hasty.terminate().success());
+                hasty.upgrade();
+                hasty.launch();
+                eventually("the new server names the old ones", || {
+                    hasty.api().try_get("/v1/problems?stale").filter(|all| all.to_string().contains("servers-outdated"))
+                });
+                let status = eventually("the status is read", || {
+                    Some(floe(world, hasty, &["operator", "upgrade", "status"])).filter(|own| own.code == Some(0))
+                });
+                assert!(status.stdout.contains("stop floe on all servers"), "{status:#?}");
+            }
 
             servers.iter().for_each(|server| assert!(server.terminate().success()));
             check().ok();
