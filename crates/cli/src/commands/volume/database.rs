@@ -66,9 +66,7 @@ fn rewound(file: &File) -> io::Result<File> {
 pub(super) async fn import(client: &ApiClient, volume: &VolumeSelector, path: &Path) -> anyhow::Result<String> {
     let label = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
     // Without a digest, the servers only check that they could load it.
-    match client.import_dump(volume, "").await {
-        checked => drop(checked?),
-    }
+    client.import_dump(volume, "").await?;
     let file = open_dump(path).with_context(|| format!("read {label}"))?;
     let blob = rewound(&file).and_then(upload::blob_of).with_context(|| format!("read {label}"))?;
     ensure!(blob.size > 0, "{label} is empty, so nothing was restored");
