@@ -316,7 +316,11 @@ fn pid_1_does_not_notice_how_a_command_ends() {
     assert_eq!(wait_for_exit(&mut session), 141);
     task.assert_unaware("its output is closed");
 
-    let mut session = task.session("", true);
+    // BusyBox's shell loses an interrupt that comes just before its `read` begins to wait.
+    let mut session = task.session("exec busybox cat", true);
+    send_input(&session, b"\n");
+    let is_cat = |pid: &i32| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line == b"busybox\0cat\0");
+    eventually("cat runs", || task.fixture.cgroup().processes().iter().any(is_cat));
     send_input(&session, b"\x03");
     assert_eq!(wait_for_exit(&mut session), 130);
     task.assert_unaware("Ctrl-C");
