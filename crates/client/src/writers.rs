@@ -3,6 +3,8 @@
 //! An allocation acquires all its volumes at once, before it is prepared, and holds them until its runner has finished, poststop tasks
 //! included. [`Writer::excludes`] says who may join, from the job and from the files that the node finds in the volume. A holder never waits here, so there is no deadlock. Nothing is stored: the allocations that an agent resumes are the holders.
 
+mod owner;
+
 use crate::{host::Host, task::spec};
 use floe_errors::Backoff;
 use floe_model::{
@@ -13,12 +15,13 @@ use floe_model::{
     ids::short,
     single_writer::{FILES_ATTRIBUTE, Writer, files_attribute},
 };
-use floe_storage::volumes::has_server_files;
+use floe_runtime::TaskProcess;
+use floe_storage::volumes::server_directory;
 use floe_tasks::events::{WAITING_FOR_EXIT, WAITING_FOR_WRITER};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-    sync::Arc,
+    path::{Path, PathBuf},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::sync::watch;
@@ -42,6 +45,7 @@ struct Entry {
     is_stopping: bool,
     /// Its place among the allocations whose tasks were allowed to start; 0 if a previous agent has started them.
     turn: Option<u64>,
+    tasks: Vec<Weak<TaskProcess>>,
 }
 
 struct Written {
@@ -67,6 +71,11 @@ impl Written {
 }
 
 impl Entry {
+    /// Its volume at `path`, unless that is known to have a database.
+    fn unknown_at(&self, path: &Path) -> Option<&Written> {
+        self.volumes.iter().find(|own| own.path.as_deref() == Some(path) && !own.writer.has_database() && !own.was_served)
+    }
+
     fn contended<'a>(&'a self, other: &'a Entry) -> impl Iterator<Item = (&'a Written, &'a Written)> {
         let pairs = self.volumes.iter().flat_map(|own| other.volumes.iter().map(move |theirs| (own, theirs)));
         // Each namespace has its own CSI volumes.
@@ -109,6 +118,28 @@ fn reason_to_yield(all: &BTreeMap<AllocId, Entry>, id: &AllocId) -> Option<Strin
     own.wait_reason(other, entry)
 }
 
+/// The running tasks that could not share a database at `path`, in the order of their turns.
+fn rivals(all: &BTreeMap<AllocId, Entry>, path: &Path) -> Vec<(AllocId, Arc<TaskProcess>)> {
+    let mut writers: Vec<_> = all.iter().filter_map(|(id, entry)| Some((entry.turn?, id, entry, entry.unknown_at(path)?))).collect();
+    writers.sort_by_key(|(turn, ..)| *turn);
+    let has_rival = |id: &AllocId, own: &Written| {
+        let mut server = own.writer.clone();
+        server.has_server_files = true;
+        writers.iter().any(|(_, other, _, theirs)| *other != id && server.excludes(&theirs.writer))
+    };
+    let rivals = writers.iter().filter(|(_, id, _, own)| has_rival(id, own));
+    rivals.flat_map(|(_, id, entry, _)| entry.tasks.iter().filter_map(Weak::upgrade).map(|task| ((*id).clone(), task))).collect()
+}
+
+/// Lets the allocation that works on the new database at `path` run on. A worker with the same image may have started before it, and a server
+/// that is killed during `initdb` leaves a directory on which none starts.
+fn give_first_turn(all: &mut BTreeMap<AllocId, Entry>, path: &Path, owner: &AllocId) {
+    let Some(own) = all.get(owner).filter(|own| own.unknown_at(path).is_some()).and_then(|own| own.turn) else { return };
+    let turns = all.values_mut().filter(|entry| entry.unknown_at(path).is_some()).filter_map(|entry| entry.turn.as_mut());
+    let first = turns.min().map(|first| std::mem::replace(first, own));
+    all.entry(owner.clone()).and_modify(|entry| entry.turn = first);
+}
+
 impl Writers {
     pub(crate) fn new(node: watch::Sender<Arc<Node>>) -> Self {
         Self { all: watch::Sender::default(), node }
@@ -121,7 +152,8 @@ impl Writers {
             written.map(|writer| Written { path: path_of(host, alloc, &writer.volume), writer, was_served: false }).collect();
         if !volumes.is_empty() {
             let (namespace, name) = (alloc.namespace.clone(), alloc.name.clone());
-            let entry = Entry { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal(), turn: None };
+            let entry =
+                Entry { namespace, name, volumes, is_holder: false, is_stopping: alloc.is_terminal(), turn: None, tasks: Vec::new() };
             self.change(|all| drop(all.insert(alloc.id.clone(), entry)));
         }
     }
@@ -137,10 +169,14 @@ impl Writers {
             volumes.filter(|own| !own.writer.has_database()).filter_map(|own| own.path.clone()).collect()
         };
         for path in &unknown {
-            let root = path.clone();
-            let search = move || has_server_files(&root).map_err(|error| format!("search {} for a database: {error}", root.display()));
-            if floe_node::spawn_blocking(search).await.map_err(|error| error.to_string())?? {
+            let (root, rivals) = (path.clone(), rivals(&self.all.borrow(), path));
+            let search = move || {
+                let found = server_directory(&root).map_err(|error| format!("search {} for a database: {error}", root.display()))?;
+                Ok::<_, String>(found.map(|directory| (!rivals.is_empty()).then(|| owner::find(&directory, &rivals)).flatten()))
+            };
+            if let Some(owner) = floe_node::spawn_blocking(search).await.map_err(|error| error.to_string())?? {
                 self.change(|all| {
+                    owner.iter().for_each(|owner| give_first_turn(all, path, owner));
                     let volumes = all.values_mut().flat_map(|entry| &mut entry.volumes);
                     volumes.filter(|volume| volume.path.as_ref() == Some(path)).for_each(|volume| volume.writer.has_server_files = true);
                 });
@@ -189,9 +225,13 @@ impl Writers {
     }
 
     /// Records that a task of the allocation runs, as one does that a previous agent has started.
-    pub(crate) fn mark_running(&self, id: &AllocId) {
+    pub(crate) fn mark_running(&self, id: &AllocId, task: &Arc<TaskProcess>) {
         self.all.send_if_modified(|all| {
-            all.entry(id.clone()).and_modify(|own| own.turn = own.turn.or(Some(0)));
+            all.entry(id.clone()).and_modify(|own| {
+                own.turn = own.turn.or(Some(0));
+                own.tasks.retain(|earlier| earlier.strong_count() > 0);
+                own.tasks.push(Arc::downgrade(task));
+            });
             false
         });
     }

@@ -274,6 +274,11 @@ impl TaskProcess {
         }
     }
 
+    /// The IDs of the task's processes.
+    pub fn pids(&self) -> Vec<i32> {
+        if self.has_ended() { Vec::new() } else { self.cgroup.processes() }
+    }
+
     /// Pins the task to `cpus`. An empty list removes the pinning.
     ///
     /// # Errors

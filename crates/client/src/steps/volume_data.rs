@@ -77,7 +77,7 @@ impl Step for VolumeData {
         events: &mpsc::Sender<Event>,
     ) -> Option<Hook<'static>> {
         let uses = uses(alloc);
-        self.writers.mark_running(&alloc.id);
+        self.writers.mark_running(&alloc.id, process);
         uses.iter().for_each(|used| self.ledger.note(used));
         let (writers, id, task, process, events) =
             (self.writers.clone(), alloc.id.clone(), task.to_owned(), process.clone(), events.clone());

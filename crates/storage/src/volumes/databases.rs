@@ -60,16 +60,16 @@ pub(crate) fn is_staging(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(STAGING_PREFIX.as_bytes())
 }
 
-/// Whether the volume has the data directory of a database server near its top.
+/// The data directory of a database server near the top of the volume.
 ///
 /// # Errors
 /// If a directory cannot be read. A volume that does not exist has none.
-pub fn has_server_files(root: &Path) -> io::Result<bool> {
+pub fn server_directory(root: &Path) -> io::Result<Option<PathBuf>> {
     let mut pending = VecDeque::from_iter(root.is_dir().then(|| (root.to_owned(), 0)));
     for _ in 0..MAX_SEARCHED_DIRECTORIES {
         let Some((directory, depth)) = pending.pop_front() else { break };
         if engine_of(&directory).is_some_and(|engine| engine != Engine::KeyValue) {
-            return Ok(true);
+            return Ok(Some(directory));
         }
         let entries = if depth < MAX_SERVER_DEPTH { fs::read_dir(&directory).if_exists()? } else { None };
         for entry in entries.into_iter().flatten().take(MAX_SEARCHED_ENTRIES) {
@@ -79,7 +79,7 @@ pub fn has_server_files(root: &Path) -> io::Result<bool> {
             }
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// A range of times.
@@ -211,9 +211,9 @@ mod tests {
             (".floe-staging-1/PG_VERSION .floe-staging-1/pg_wal/1", false),
             ("uploads/PG_VERSION app.sqlite queue/CURRENT queue/LOCK", false),
         ] {
-            assert_eq!(has_server_files(volume(files).path()).unwrap(), expected, "{files}");
+            assert_eq!(server_directory(volume(files).path()).unwrap().is_some(), expected, "{files}");
         }
-        assert!(!has_server_files(&volume("").path().join("missing")).unwrap());
+        assert!(server_directory(&volume("").path().join("missing")).unwrap().is_none());
     }
 
     #[test]

@@ -3,8 +3,9 @@
 use super::{log, node, run, submit, updated, waiting, with_mode, writer};
 use crate::{
     api::{Api, text},
-    job::Job,
+    job::{Job, service},
     plan_effects::floe_job,
+    volumes::mount_at_data,
     world::{World, eventually, world},
 };
 use serde_json::json;
@@ -80,6 +81,23 @@ fn of_two_instances_that_began_on_an_empty_volume_only_one_runs_on() {
         api.wait("its restart waits", "/v1/job/db/allocations", |all| all.to_string().contains(&format!("\"{SINGLE}")).then_some(()));
         // The killed task had no time to log its end.
         assert_eq!(log(world), "start\nstart\n");
+    });
+}
+
+#[test]
+fn the_task_that_works_on_a_new_database_runs_on_although_it_began_later() {
+    world(|world| {
+        let api = node(world).api();
+        // Like initdb, it has nothing open for a moment.
+        let script =
+            "mkdir -p /data/pg/pg_wal; echo 17 >/data/pg/PG_VERSION; sleep 1; cd /data/pg; echo ready; while sleep 0.1; do :; done";
+        let worker = run(&api, &writer("worker").restarts(2, 100));
+        let server = run(&api, &mount_at_data(service("db", script), "data"));
+        api.wait("the worker is killed and waits", &format!("/v1/allocation/{worker}"), |alloc| {
+            alloc["TaskStates"].to_string().contains(&format!("\"{SINGLE}")).then_some(())
+        });
+        let task = &api.alloc(&server)["TaskStates"]["t"];
+        assert_eq!((&task["State"], &task["Restarts"]), (&json!("running"), &json!(0)));
     });
 }
 
