@@ -6,6 +6,7 @@ pub(super) mod engine_mounts;
 pub(crate) mod kept;
 mod mounts;
 pub(super) mod pushed;
+mod stray;
 
 use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
 use crate::{
@@ -24,15 +25,13 @@ use floe_images::{Image, ImageError, Images, Progress, PullRequest, Source};
 use floe_model::{
     AllocId, Allocation,
     container::{image_details::ImageDetails, image_setting},
-    data_volume::mounted_named_volumes,
-    phrase::Phrase,
 };
 use floe_node::{
     crash,
     link::Link,
     paths::{NodePaths, shim_id},
 };
-use floe_runtime::{Bind, Driver, Signal};
+use floe_runtime::{Bind, Driver, Signal, TaskProcess};
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -70,6 +69,10 @@ impl Step for ContainerImages {
             }
             Ok(())
         })
+    }
+
+    fn supervise(&self, alloc: &Arc<Allocation>, task: &str, _: &Arc<TaskProcess>, events: &mpsc::Sender<Event>) -> Option<Hook<'static>> {
+        Some(Box::pin(stray::report(self.host.clone(), alloc.clone(), task.to_owned(), events.clone())))
     }
 
     /// Removes the tasks' writable layers, and releases their images for garbage collection.
@@ -112,15 +115,11 @@ impl ContainerImages {
         }
         config.build_spec(draft, &image, &self.host, alloc)?;
         kept::mount(&self.host.paths, alloc, &draft.task.name, &mut draft.spec)?;
-        let unmounted = engine_mounts::unmounted_volumes(&draft.spec, &draft.task, &draft.env);
-        let has_volumes = !draft.task.volume_mounts.is_empty() || !mounted_named_volumes(&draft.task, &alloc.name).is_empty();
-        let is_bypassed = has_volumes && draft.spec.image.as_ref().is_some_and(|image| image.volumes.len() == unmounted.len());
-        let unmounted = unmounted.join(", ");
+        let unmounted = engine_mounts::unmounted_volumes(&draft.spec, &draft.task, &draft.env).join(", ");
         // Only at the first start, so that restarts do not displace other events.
         if !unmounted.is_empty() && !scratch_dir(&self.host.paths, &alloc.id, &draft.task.name).exists() {
             let message =
                 format!("Data in the image's VOLUME {unmounted:.200} is lost when this allocation is replaced: mount a volume to keep it");
-            let message = if is_bypassed { format!("{message}. {}", Phrase::VolumeBypassed) } else { message };
             send(events, Event::DriverMessage(draft.task.name.clone(), message)).await;
         }
         Ok(())

@@ -1,10 +1,10 @@
-//! Tasks whose backed-up volume is not where their image keeps its data, instances or jobs that see different files in one volume,
+//! Tasks that have data outside their backed-up volumes, instances or jobs that see different files in one volume,
 //! and instances that write one database.
 
 use crate::{Finding, Kind, finding::Object, text::job_command};
 use floe_control::releases::placement;
 use floe_model::{
-    Job,
+    Job, TaskGroup,
     alloc::TaskPhase,
     data_volume::{DataVolume, Mobility},
     host_volume::VolumeClaim,
@@ -23,7 +23,7 @@ pub(super) fn check(state: &State) -> Vec<Finding> {
     let bypassed = backed_up.filter_map(|job| check_job(state, job));
     let mut found: Vec<_> = bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect();
     found.extend(two_writers(state));
-    for finding in split_between_jobs(state) {
+    for finding in split_between_jobs(state).into_iter().chain(unfinished_transfers(state)) {
         if found.iter().all(|other| other.problem.id != finding.problem.id) {
             found.push(finding);
         }
@@ -117,14 +117,32 @@ fn split(state: &State, job: &Job) -> Option<Finding> {
     Some(finding.next(next, job_command("job status", job)))
 }
 
-fn check_job(state: &State, job: &Job) -> Option<Finding> {
+/// The task event with this phrase, of a live allocation in a group that `is_watched`.
+fn reported(state: &State, job: &Job, phrase: Phrase, is_watched: impl Fn(&TaskGroup) -> bool) -> Option<String> {
     let live = state.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal());
-    let cause = live.filter(|alloc| job.group(&alloc.task_group).is_some_and(|group| group.backup.is_some())).find_map(|alloc| {
+    live.filter(|alloc| job.group(&alloc.task_group).is_some_and(&is_watched)).find_map(|alloc| {
         let tasks = alloc.task_states.unpack();
-        let mut messages = tasks.values().flat_map(|task| &task.events).map(|event| &event.driver_message);
-        messages.find(|message| Phrase::VolumeBypassed.is_in(message)).cloned()
-    })?;
-    let summary = format!("Job {:?} may keep its data outside the volume that is backed up", job.id);
+        let mut messages = tasks.values().flat_map(|task| &task.events).map(|event| &event.display_message);
+        messages.find(|message| phrase.is_in(message)).cloned()
+    })
+}
+
+fn check_job(state: &State, job: &Job) -> Option<Finding> {
+    let cause = reported(state, job, Phrase::VolumeBypassed, |group| group.backup.is_some())?;
+    let summary = format!("Job {:?} has data outside the volume that is backed up", job.id);
     let finding = Finding::new(Object::job(job), Kind::VolumeBypassed, Severity::Warning, &summary).cause(cause);
-    Some(finding.next("Copy the data out of the running task. Then mount a volume at that path.", job_command("job status", job)))
+    let next = "Mount a new volume at that path, and deploy: floe copies the files into it. If they may go, mount a tmpfs there.";
+    Some(finding.next(next, job_command("job status", job)))
+}
+
+/// The jobs whose files a deploy has copied into a new volume, and which no release has given that volume. The command and its server have
+/// both ended during the copy.
+fn unfinished_transfers(state: &State) -> impl Iterator<Item = Finding> {
+    let is_at_rest = |job: &Job, app: &str| state.latest_release(&job.namespace, app).is_none_or(|release| !release.is_running());
+    state.jobs().filter(move |job| !job.job_type.is_batch() && job.app().is_some_and(|app| is_at_rest(job, app))).filter_map(|job| {
+        let cause = reported(state, job, Phrase::ImageFilesKept, |_| true)?;
+        let summary = format!("Job {:?} has data in a volume that is not backed up, because a deploy has not ended", job.id);
+        let finding = Finding::new(Object::job(job), Kind::VolumeBypassed, Severity::Warning, &summary).cause(cause);
+        Some(finding.next("Repeat the deploy that adds the volume.", job_command("job status", job)))
+    })
 }

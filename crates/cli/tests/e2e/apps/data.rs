@@ -131,7 +131,12 @@ fn a_failed_release_ends_with_what_is_down() {
         assert!(output.ends_with("Down now: db. Bring back release 1 with: floe rollback -namespace shop shop\n"), "{output}");
         cluster.sh(&shop, "floe rollback -namespace shop shop -yes").ok();
 
-        cluster.sh(&Project { path: "/elsewhere", ..shop }, "floe deploy -leave data").ok();
+        let mistyped = Project { path: "/elsewhere", ..shop };
+        cluster.sh(&mistyped, "floe deploy -leave data").ok();
+        // Longer than a problem takes to open. The VOLUME has only empty files.
+        std::thread::sleep(std::time::Duration::from_secs(5));
+        assert!(!cluster.agent.api().get("/v1/problems?namespace=shop").to_string().contains("volume-bypassed"));
+        cluster.database(&mistyped).insert("stray");
         cluster
             .agent
             .api()

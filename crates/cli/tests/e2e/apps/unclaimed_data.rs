@@ -125,8 +125,8 @@ fn the_files_in_an_images_volume_refuse_what_ends_their_task_outside_a_deploy() 
     });
 }
 
-#[test]
-fn a_deploy_that_is_killed_during_the_copy_still_makes_its_release() {
+/// Kills a deploy that adds a volume while its files are copied. `then` gets the command that repeats it.
+fn kill_during_copy(then: impl FnOnce(&Cluster, &dyn Fn()) + Send + 'static) {
     world(|world| {
         let registry = Registry::start();
         let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
@@ -140,12 +140,34 @@ fn a_deploy_that_is_killed_during_the_copy_still_makes_its_release() {
         let logs = |text: &str| eventually(text, || cluster.sh(&wiki, "floe logs edit").stdout.contains(text).then_some(()));
         cluster.sh(&wiki, &deploy("")).ok();
         logs("ok");
-        let second = Running::start(cluster.script(&wiki, &deploy("volumes.pages = \"/pages\";")));
+        let with_volume = deploy("volumes.pages = \"/pages\";");
+        let second = Running::start(cluster.script(&wiki, &with_volume));
         logs("stopping");
         drop(second);
+        then(&cluster, &|| drop(cluster.sh(&wiki, &with_volume).ok()));
         let is_done = |release: &serde_json::Value| (release["Number"] == 2 && release["Status"] == "successful").then_some(());
         cluster.agent.api().wait("the release succeeds", "/v1/release/wiki?namespace=wiki", is_done);
         assert_eq!(fs::read_to_string(cluster.agent.data().join("named_volumes/wiki/pages/rows")).unwrap(), "page\n".repeat(3));
+    });
+}
+
+#[test]
+fn a_deploy_that_is_killed_during_the_copy_still_makes_its_release() {
+    kill_during_copy(|_, _| {});
+}
+
+#[test]
+fn a_copy_whose_server_is_killed_too_is_a_problem_until_the_deploy_is_repeated() {
+    kill_during_copy(|cluster, repeat| {
+        cluster.agent.kill();
+        cluster.agent.start();
+        let wait_problem = |is_open: bool| {
+            let has_changed = |all: &serde_json::Value| (all.to_string().contains("Repeat the deploy") == is_open).then_some(());
+            cluster.agent.api().wait("the problem opens or ends", "/v1/problems?namespace=wiki", has_changed);
+        };
+        wait_problem(true);
+        repeat();
+        wait_problem(false);
     });
 }
 

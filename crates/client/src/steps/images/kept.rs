@@ -12,7 +12,7 @@ use floe_storage::disk::image_volumes::written;
 use std::{collections::BTreeMap, fs, io, os::unix::fs::symlink};
 
 /// The named volume at each path.
-fn recorded(paths: &NodePaths, alloc: &AllocId, task: &str) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn recorded(paths: &NodePaths, alloc: &AllocId, task: &str) -> Result<BTreeMap<String, String>, String> {
     let directory = paths.kept_volumes(alloc, task);
     let read = |entry: io::Result<fs::DirEntry>| {
         let entry = entry?;

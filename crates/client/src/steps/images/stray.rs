@@ -1,0 +1,49 @@
+//! Reports files in an image's own volume that the task's owner would expect in a backup. The servers make a problem of the event.
+
+use super::{config::scratch_dir, kept};
+use crate::{
+    events::{Event, send},
+    host::Host,
+};
+use floe_errors::Backoff;
+use floe_model::{Allocation, data_volume::DataVolume, disconnect::group_of, phrase::Phrase, validate::runs_images};
+use floe_runtime::image_volume_dirs;
+use floe_storage::disk::image_volumes::written;
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use tokio::sync::mpsc;
+
+/// A program with a mistyped path writes soon after its start.
+const SEARCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(600));
+
+/// Searches until it has something to report, or none can come.
+pub(super) async fn report(host: Arc<Host>, alloc: Arc<Allocation>, task: String, events: mpsc::Sender<Event>) {
+    if !group_of(&alloc).and_then(|group| group.task(&task)).is_some_and(|task| runs_images(&task.driver)) {
+        return;
+    }
+    for attempt in 0.. {
+        tokio::time::sleep(SEARCH_BACKOFF.after(attempt)).await;
+        let (host, searched, name) = (host.clone(), alloc.clone(), task.clone());
+        let found = floe_node::spawn_blocking(move || search(&host, &searched, &name)).await;
+        match found.map_err(|error| error.to_string()).flatten() {
+            Ok(ControlFlow::Continue(())) => {}
+            Ok(ControlFlow::Break(None)) => return,
+            Ok(ControlFlow::Break(Some(message))) => return send(&events, Event::SetupMessage(format!("Task {task:?}: {message}"))).await,
+            Err(error) => tracing::warn!(alloc = %alloc.id, task, error, "failed to search an image's volume"),
+        }
+    }
+}
+
+fn search(host: &Host, alloc: &Allocation, task: &str) -> Result<ControlFlow<Option<String>>, String> {
+    if let Some((path, volume)) = kept::recorded(&host.paths, &alloc.id, task)?.pop_first() {
+        return Ok(ControlFlow::Break(Some(format!("The image's VOLUME {path:.200} {}: {volume:?}", Phrase::ImageFilesKept))));
+    }
+    let scratch = scratch_dir(&host.paths, &alloc.id, task);
+    let has_volumes = group_of(alloc).is_some_and(|group| !DataVolume::written(group, &alloc.name).is_empty());
+    if !has_volumes || image_volume_dirs(&scratch).map_err(|error| floe_errors::chain(&error))?.is_empty() {
+        return Ok(ControlFlow::Break(None));
+    }
+    Ok(match written(&scratch)?.pop_first() {
+        Some((path, _)) => ControlFlow::Break(Some(format!("{} at {path:.200}, where it has written files", Phrase::VolumeBypassed))),
+        None => ControlFlow::Continue(()),
+    })
+}
