@@ -58,10 +58,13 @@ pub fn check_distinct<'j>(jobs: impl IntoIterator<Item = (&'j str, &'j Job)>) ->
     let mut seen = BTreeMap::new();
     for (namespace, job) in jobs {
         let namespace = if namespace.is_empty() { DEFAULT_NAMESPACE } else { namespace };
+        // That fills in a service's name, such as `${TASK}`.
+        let mut job = job.clone();
+        crate::canonical::canonicalize(&mut job);
         for group in &job.task_groups {
             let volumes = group.tasks.iter().flat_map(|task| mounted_named_volumes(task, &alloc_name(&job.id, &group.name, 0)));
-            // The other names are made from the job's own.
-            let services = group_services(group).map(|service| service.name.clone()).filter(|name| !name.is_empty() && !name.contains('$'));
+            // Only the node knows the other names.
+            let services = group_services(group).map(|service| service.name.clone()).filter(|name| !name.contains('$'));
             for (kind, name) in volumes.map(|name| ("volume", name)).chain(services.map(|name| ("service", name))) {
                 let other = *seen.entry((kind, name.clone())).or_insert(namespace);
                 if other != namespace {

@@ -80,6 +80,9 @@ fn a_stage_does_not_merge_the_volumes_of_two_namespaces() {
         for files in [vec![both.as_str()], vec![&a, &b]] {
             world.floe(&[&["deploy", "-stage", "qa"], &files[..]].concat()).fails(1, &[r#""a" and "b" each have a volume "files""#]);
         }
+        let serving = |id: &str| job(id).replace("files", id) + &format!(r#"job.{id}.group.g.task.t.service.name = "\${{TASK}}";"#);
+        let services = file("services.nix", serving("a") + &serving("b"));
+        world.floe(&["deploy", "-stage", "qa", &services]).fails(1, &[r#"each have a service "t""#]);
         assert_eq!(agent.api().get("/v1/jobs?namespace=*"), serde_json::json!([]));
     });
 }
