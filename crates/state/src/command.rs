@@ -35,7 +35,7 @@ pub fn is_too_old(version: u32) -> bool {
 /// How a cluster gets beyond this version.
 pub fn upgrade_advice(version: u32) -> &'static str {
     if version < PREVIOUS_VERSION {
-        "that is too old for a rolling upgrade, so stop floe on all servers, upgrade every agent, and start them; tasks keep running. Remove \
+        "that version is too old for a rolling upgrade, so stop floe on all servers, upgrade every agent, and start them; tasks keep running. Remove \
          a server that is gone with floe operator raft remove-peer"
     } else {
         "upgrade or remove the older servers (floe server members), and then run floe operator upgrade finalize"

@@ -46,7 +46,7 @@ async fn finalize(client: &ApiClient) -> anyhow::Result<View> {
 fn describe(status: &UpgradeStatus) -> View {
     let UpgradeStatus { cluster_version, target_version, outdated_servers, outdated_clients, .. } = status;
     let next = if is_too_old(*cluster_version) {
-        format!("For version {CLUSTER_VERSION}, {}.", upgrade_advice(*cluster_version))
+        format!("This floe has version {CLUSTER_VERSION}, and the cluster has {cluster_version}: {}.", upgrade_advice(*cluster_version))
     } else if status.can_finalize() {
         format!("The upgrade to version {target_version} becomes final within a day, or with: floe operator upgrade finalize{REGION}")
     } else if outdated_servers.is_empty() {

@@ -45,7 +45,8 @@ mod slow {
             let check = || world.floe(&["operator", "upgrade", "check", "-data-dir", servers[0].data().to_str().unwrap()]);
             assert_eq!(check().stderr.contains("stop floe on all servers"), is_old);
 
-            if is_old && starts_one_early {
+            if starts_one_early {
+                assert!(is_old, "this test needs a build from before the previous release");
                 let hasty = &servers[0];
                 assert!(hasty.terminate().success());
                 hasty.upgrade();
