@@ -53,8 +53,8 @@ pub(crate) struct RollbackArgs {
     /// Release to restore [default: the last good one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) to: Option<u64>,
-    /// Keep the present secrets of a Compose project, in place of that release's
-    #[arg(long)]
+    /// Keep the present secrets of a Compose project; -keep-secrets=false brings back that release's
+    #[arg(long, value_name = "BOOL", default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
     pub(crate) keep_secrets: bool,
     #[command(flatten)]
     pub(crate) consent: super::app::ConsentArgs,

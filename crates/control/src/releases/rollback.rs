@@ -46,6 +46,7 @@ pub(super) fn automatic(state: &State, failed: &Release, target: &Release) -> Re
             undo.jobs.push(ReleaseJob { description, ..entry(stored, ReleaseAction::Keep, StepStatus::Skipped) });
         }
     }
+    super::keep_secrets(state, &mut undo);
     undo
 }
 

@@ -1,5 +1,5 @@
-//! The secrets of a Compose project in a rollback. They are part of its jobs, so a rollback restores a password that the database no longer
-//! accepts, or one that has leaked, unless it is told to keep the present ones.
+//! The secrets of a Compose project in a rollback. They are part of its jobs, so the jobs of an earlier release have a password that the
+//! database no longer accepts, or one that has leaked.
 
 use floe_model::{
     Job, Task,
@@ -43,9 +43,7 @@ pub fn changed_secrets(state: &State, rollback: &Release) -> Vec<String> {
             for (name, version) in &restored {
                 match present.get(name) {
                     Some(own) if own == version => {}
-                    Some(_) => {
-                        warn(name, &format!("returns to its value of release {number}; floe rollback -keep-secrets keeps the present one"))
-                    }
+                    Some(_) => warn(name, &format!("returns to its value of release {number}")),
                     None => warn(name, &format!("has no present value, and gets that of release {number}")),
                 }
             }

@@ -28,14 +28,16 @@ routes! {
     Release(app): Get "/v1/release/{app}", Namespace(Cap::ReadJob), Server,
         () => model::release::Release, [blocking, query("number:int")], releases::read(app).await;
 
-    /// Start a release that restores the jobs of a successful one. It runs no migration.
+    /// Start a release that restores the jobs of a successful one. It runs no migration. A Compose project keeps the present values of its
+    /// secrets, unless `keep_secrets` is false.
     RollBack(app): Put "/v1/release/{app}/rollback", Namespace(Cap::RevertJob), Server,
-        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")], releases::rollback(app).await;
+        crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list keep_secrets:bool")],
+        releases::rollback(app).await;
 
-    /// Roll back as above, but let the services of a Compose project keep the present values of their secrets.
+    /// Roll back as above, with the present secrets.
     RollBackKeepingSecrets(app): Put "/v1/release/{app}/rollback/keep-secrets", Namespace(Cap::RevertJob), Server,
         crate::releases::RepeatRequest => crate::releases::ReleaseResponse, [query("take_over:list leave:list")],
-        releases::rollback_keeping_secrets(app).await;
+        releases::rollback(app).await;
 
     /// Repeat the app's last deploy, if it did not succeed, with its migrations.
     RetryRelease(app): Put "/v1/release/{app}/retry", Namespace(Cap::RegisterJob), Server,

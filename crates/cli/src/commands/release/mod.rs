@@ -94,9 +94,10 @@ pub(super) async fn rollback(global: &Global, args: &RollbackArgs) -> anyhow::Re
     let consent = scope::consent(&args.consent);
     output::line(format!("Rolling back app {app:?} in {}", target(global, client)?));
     let request = RepeatRequest { number: args.to.unwrap_or(0), person: person(), dry_run: true };
+    let with_earlier = [consent.as_slice(), &[("keep_secrets", false.to_string())]].concat();
     let send = async |request: &RepeatRequest| match args.keep_secrets {
         true => client.call(endpoint::RollBackKeepingSecrets(app.clone()), &consent, request).await.map(|sent| sent.value),
-        false => client.call(endpoint::RollBack(app.clone()), &consent, request).await.map(|sent| sent.value),
+        false => client.call(endpoint::RollBack(app.clone()), &with_earlier, request).await.map(|sent| sent.value),
     };
     let planned = send(&request).await?;
     let number = planned.release.restores;

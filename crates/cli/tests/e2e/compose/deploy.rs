@@ -91,14 +91,15 @@ fn a_project_keeps_its_data_and_addresses_through_updates_and_a_rollback() {
         wait_for("p2 upload\nfirst\nfirst\nsecond\n");
         assert_eq!(lookup(), address);
 
-        site.sh("shop", "floe rollback -yes").fails(0, &["app: the secret DB_PASSWORD returns to its value of release", "-keep-secrets"]);
+        site.sh("shop", "floe rollback -yes -keep-secrets=false")
+            .fails(0, &["app: the secret DB_PASSWORD returns to its value of release"]);
         wait_for("p1 upload\nfirst\nfirst\nsecond\nfirst\n");
         assert_eq!(site.sh("shop", "floe console shop-app -- cat /site/both").ok(), "app\n");
     });
 }
 
 #[test]
-fn a_rollback_can_keep_the_present_secrets() {
+fn a_rollback_keeps_the_present_secrets() {
     world(|world| {
         let site = Site::start(world);
         let deploy = |version: u32, more: &str| {
@@ -109,13 +110,16 @@ fn a_rollback_can_keep_the_present_secrets() {
         };
         deploy(1, "OLD_TOKEN=old");
         deploy(2, "NEW_TOKEN=new");
-        let kept = site.sh("shop", "floe rollback -yes -keep-secrets");
+        let kept = site.sh("shop", "floe rollback -yes");
         assert_contains(&kept.stderr, &["OLD_TOKEN has no present value", "NEW_TOKEN is taken away"]);
         assert!(!kept.stderr.contains("returns to"), "{kept:#?}");
         kept.ok();
         let values = || site.exec("shop-web", "echo $V $DB_PASSWORD $URL $OLD_TOKEN $NEW_TOKEN $(cat /run/secrets/key)");
         assert_eq!(values(), "1 p2 db://a:p2@db old k2\n");
-        site.sh("shop", "floe rollback -yes -to 1").fails(0, &["DB_PASSWORD returns", "URL returns", "key returns"]);
+        site.agent.api().put("/v1/release/shop/rollback", &serde_json::json!({ "Number": 2 }));
+        site.sh("shop", "floe releases status -monitor; floe rollback -yes -to 1 -keep-secrets").ok();
+        assert_eq!(values(), "1 p2 db://a:p2@db old k2\n");
+        site.sh("shop", "floe rollback -yes -to 1 -keep-secrets=false").fails(0, &["DB_PASSWORD returns", "URL returns", "key returns"]);
         assert_eq!(values(), "1 p1 db://a:p1@db old k1\n");
 
         write_project(world, "shop", &[("key", "")]);

@@ -78,10 +78,9 @@ pub(super) async fn read(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn rollback(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
-    repeat(ctx, app, restoration).await
-}
-
-pub(super) async fn rollback_keeping_secrets(ctx: &Ctx, app: String) -> Result<Reply, Failure> {
+    if !ctx.query.flag_or("keep_secrets", true).map_err(Failure::bad)? {
+        return repeat(ctx, app, restoration).await;
+    }
     repeat(ctx, app, |state, latest, number| {
         let mut new = restoration(state, latest, number)?;
         releases::keep_secrets(state, &mut new);
