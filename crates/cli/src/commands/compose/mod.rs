@@ -117,6 +117,8 @@ pub(super) async fn prepare(
         &conversion,
         [
             secrets::missing(client, &conversion, &facts),
+            running.emptied_secrets(&jobs),
+            secrets::emptied(&conversion, &stored, &running)?,
             target.obstacles(&jobs),
             Vec::from_iter(target.missing_data(&jobs, &running, stage)),
         ]
@@ -127,8 +129,7 @@ pub(super) async fn prepare(
     if let Some(stage) = stage {
         secrets::shared(project, stage, &conversion).iter().for_each(|warning| output::warning(warning));
     }
-    let emptied = [running.emptied_secrets(&jobs), secrets::emptied(&conversion, &stored, &running)?].concat();
-    target.warnings(&jobs).iter().chain(&emptied).for_each(|warning| output::warning(warning));
+    target.warnings(&jobs).iter().for_each(|warning| output::warning(warning));
     for job in &mut jobs {
         images::remember(job, &conversion, &facts)?;
         target.set_pool(job);

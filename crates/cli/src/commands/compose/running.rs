@@ -70,9 +70,9 @@ impl Running {
         jobs.map(|job| job.id.to_string()).collect()
     }
 
-    /// Warnings about the secrets that turn empty in `new`, as one that a CI system lacks does.
+    /// Refusals of the secrets that turn empty in `new`, as one that a CI system lacks does.
     pub(super) fn emptied_secrets(&self, new: &[Job]) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut refusals = Vec::new();
         for (job, task) in new.iter().flat_map(|job| super::tasks(job).map(move |task| (job, task))) {
             let Some(old) = self.jobs.iter().filter(|old| old.id == job.id).flat_map(super::tasks).find(|old| old.name == task.name) else {
                 continue;
@@ -80,12 +80,15 @@ impl Running {
             // An empty value never counts as a secret, so it is in the job itself.
             for (name, _) in task.env.iter().filter(|(_, value)| value.is_empty()) {
                 if old.env.get(name).is_some_and(|value| references_in(value).next().is_some()) {
-                    warnings
-                        .push(format!("{}: the secret {name} had a value, and is now empty; check .env and your environment", task.name));
+                    refusals.push(format!(
+                        "{}: the secret {name} had a value, and is now empty; check .env and your environment, {}",
+                        task.name,
+                        super::secrets::TO_EMPTY
+                    ));
                 }
             }
         }
-        warnings
+        refusals
     }
 
     /// With those of the namespace `from`, which a stage restores under the same names.

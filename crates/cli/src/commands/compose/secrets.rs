@@ -8,6 +8,8 @@ use floe_model::{StringMap, variable::MAX_ITEMS_BYTES};
 
 /// How many values of one secret are kept.
 const KEPT_VERSIONS: u32 = 10;
+/// Ends the refusal of a secret that turns empty.
+pub(super) const TO_EMPTY: &str = "or remove it from the service for one deploy";
 
 /// The stored variables, in the conversion's order.
 pub(super) async fn read(client: &ApiClient, conversion: &Conversion, facts: &mut Facts) -> anyhow::Result<Vec<Variable>> {
@@ -62,19 +64,22 @@ fn is_read_by(jobs: &str, key: &str) -> bool {
     [' ', '}'].iter().any(|end| jobs.contains(&format!(".{key}{end}")))
 }
 
-/// Warnings about the secret files that had contents in the running jobs, and are now empty.
+/// Refusals of the secret files that had contents in the running jobs, and are now empty.
 pub(super) fn emptied(conversion: &Conversion, stored: &[Variable], running: &Running) -> anyhow::Result<Vec<String>> {
-    let (jobs, mut warnings) = (serde_json::to_string(&running.jobs)?, Vec::new());
+    let (jobs, mut refusals) = (serde_json::to_string(&running.jobs)?, Vec::new());
     for (wanted, variable) in conversion.variables.iter().zip(stored) {
         let empty = wanted.items.iter().filter(|(_, item)| matches!(item, Item::Value(value) if value.trim().is_empty()));
         for (name, _) in empty.filter_map(|(key, _)| split_version(key)) {
             let mut versions = variable.items.iter().filter(|(key, _)| split_version(key).is_some_and(|(other, _)| other == name));
             if versions.any(|(key, value)| !value.trim().is_empty() && is_read_by(&jobs, key)) {
-                warnings.push(format!("{}: the secret {name} had a value, and is now empty; check its file or variable", wanted.group));
+                refusals.push(format!(
+                    "{}: the secret {name} had a value, and is now empty; check its file or variable, {TO_EMPTY}",
+                    wanted.group
+                ));
             }
         }
     }
-    Ok(warnings)
+    Ok(refusals)
 }
 
 pub(super) async fn store(client: &ApiClient, conversion: &Conversion, stored: Vec<Variable>, running: &Running) -> anyhow::Result<()> {

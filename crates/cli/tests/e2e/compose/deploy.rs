@@ -123,8 +123,16 @@ fn a_rollback_keeps_the_present_secrets() {
         assert_eq!(values(), "1 p1 db://a:p1@db old k1\n");
 
         write_project(world, "shop", &[("key", "")]);
-        site.sh("shop", "floe deploy").fails(0, &["web: the secret key had a value, and is now empty"]);
-        assert!(!site.sh("shop", "floe deploy").stderr.contains("now empty"));
+        site.sh("shop", "floe deploy").fails(1, &["nothing was deployed", "web: the secret key had a value, and is now empty"]);
+        write_project(world, "shop", &[("key", "k3")]);
+        site.sh("shop", "DB_PASSWORD= floe deploy").fails(1, &["web: the secret DB_PASSWORD had a value, and is now empty"]);
+        assert_eq!(values(), "1 p1 db://a:p1@db old k1\n");
+
+        for secrets in ["", "secrets: [key]"] {
+            write_project(world, "shop", &[("key", "")]);
+            site.write("shop", &format!("services: {{ web: {{ BASE, {secrets} }} }}\nsecrets: {{ key: {{ file: ./key }} }}"));
+            site.sh("shop", "floe deploy").ok();
+        }
     });
 }
 
