@@ -220,14 +220,14 @@ impl TaskCheck<'_> {
     fn faults(&self) -> BTreeSet<Fault> {
         let (task, references) = (self.task, References::of(self.job, self.group, self.task));
         let mut faults: BTreeSet<Fault> = task.secrets.iter().filter_map(|secret| self.block_fault(secret, &references)).collect();
-        // Without any secret block, the text may be meant for the task's own program, such as a Spring placeholder.
-        faults.extend(references.undeclared(task).map(|error| match task.secrets.is_empty() {
-            true => Fault::Warning(format!("{error}, so the reference stays as text")),
-            false => Fault::Fatal(error),
-        }));
+        // The reference itself would be the password. Without any block, it may also be a placeholder of the task's own program.
+        let advice =
+            if task.secrets.is_empty() { "; add one, or set a placeholder of your program in a template with env = true" } else { "" };
+        faults.extend(references.undeclared(task).map(|error| Fault::Fatal(format!("{error}{advice}"))));
+        faults.extend(self.service_reference().map(Fault::Fatal));
         let denials = variable_names(task).into_iter().filter_map(|name| self.denial(&self.key_of(name)));
         let vault_denials = literal_paths(task, &["secret"]).into_iter().filter_map(|path| self.vault_denial(path));
-        faults.extend(denials.chain(vault_denials).chain(self.service_warning()).map(Fault::Warning));
+        faults.extend(denials.chain(vault_denials).map(Fault::Warning));
         faults
     }
 
@@ -303,7 +303,7 @@ impl TaskCheck<'_> {
             .then(|| format!("no node lets this job read {path:?} from Vault; add it to vault.paths on the clients, or add vault {{}}"))
     }
 
-    fn service_warning(&self) -> Option<String> {
+    fn service_reference(&self) -> Option<String> {
         let mut keys = BTreeSet::new();
         let mut scan = |field: &str| {
             keys.extend(references_in(field).map(|reference| reference.key));
@@ -313,6 +313,7 @@ impl TaskCheck<'_> {
             service.interpolate(&mut scan);
             service.checks.iter_mut().for_each(|check| check.interpolate(&mut scan));
         }
-        keys.first().map(|key| format!("services and checks get no secrets, so their reference to the key {key:?} stays as text"))
+        keys.first()
+            .map(|key| format!("services and checks get no secrets, so their reference to the key {key:?} would stay as text: remove it"))
     }
 }

@@ -143,11 +143,15 @@ fn unreadable_paths_are_reported_at_submission() {
             (block("nomad/jobs/${NOMAD_JOB_PARENT_ID}", ""), "does not exist"),
             (template("{{ nomadVar `nomad/jobs/n@other` }}"), "may not read the variable"),
             (template("{{ secret `kv/shop` }}"), "vault.paths"),
-            (template("a").task(|t| t["Env"] = json!({ "A": "${secret.a.b}" })), "stays as text"),
         ] {
             let found = warnings(&job);
             assert!(found.iter().all(|text| text.contains(expected)), "{expected}: {found:?}");
         }
+        let unresolved = batch("own", "echo $A").task(|t| t["Env"] = json!({ "A": "${secret.a.b}" }));
+        job_run(world, &unresolved).fails(1, &["no secret block of that name", "env = true"]);
+        let placeholder =
+            batch("own", "echo $A").template("A=${secret.a.b}", "local/env").task(|t| t["Templates"][0]["Envvars"] = json!(true));
+        assert_eq!(api.wait_output(&api.run_one(&placeholder), "t", "\n"), "${secret.a.b}\n");
         let parameterized = reading(batch("p", "true"), "nomad/jobs/shop", "").set(|j| j["ParameterizedJob"] = json!({}));
         assert!(api.put("/v1/jobs", &json!({ "Job": parameterized.json() })).to_string().contains("may not read"));
 
