@@ -147,6 +147,9 @@ fn unreadable_paths_are_reported_at_submission() {
             let found = warnings(&job);
             assert!(found.iter().all(|text| text.contains(expected)), "{expected}: {found:?}");
         }
+        world
+            .floe(&["var", "put", "-namespace", "defualt", "nomad/jobs/shop", "A=new"])
+            .fails(1, &["namespace \"defualt\" does not exist"]);
         let unresolved = batch("own", "echo $A").task(|t| t["Env"] = json!({ "A": "${secret.a.b}" }));
         job_run(world, &unresolved).fails(1, &["no secret block of that name", "env = true"]);
         let placeholder =

@@ -100,6 +100,7 @@ pub(super) async fn put(ctx: &Ctx, path: String) -> Result<Reply, Failure> {
         _ => {}
     }
     ctx.check_variable(&key.namespace, &key.path, VariableCapability::Write)?;
+    require_namespace(ctx.server()?, &key).await?;
     if let Some(operation) = locks::operation(ctx)? {
         return locks::operate(ctx, operation, key, lock, request.items).await;
     }
@@ -204,6 +205,16 @@ async fn conflict(ctx: &Ctx, key: &VariableKey, failure: Failure) -> Result<Repl
     // the lock ID.
     let lock = server.view().lock(key, server.now()).map(|_| serde_json::json!(VariableLock::default()));
     Ok(Reply::plain(&types::Variable { lock, ..current })?.with_status(StatusCode::CONFLICT))
+}
+
+/// A secret in a mistyped namespace would replace nothing, and the old one would stay in use. One that is there already can be changed.
+async fn require_namespace(server: &Server, key: &VariableKey) -> Result<(), Failure> {
+    let has_place = |state: &State| state.namespace(&key.namespace).is_some() || state.variable(key).is_some();
+    // This server may not have applied the namespace's creation yet.
+    if has_place(&server.view()) || has_place(&super::blocking::linearizable(server).await?) {
+        return Ok(());
+    }
+    Err(Failure::bad(format!("namespace {:?} does not exist: create it with floe namespace apply", key.namespace.as_str())))
 }
 
 /// Decrypts a variable.
