@@ -154,7 +154,7 @@ pub(crate) struct RuleArgs {
     /// Rule description
     #[arg(long)]
     pub(crate) description: Option<String>,
-    /// Filter over the mapped claims, such as 'admins in list.groups'; without one, every login matches
+    /// Filter over the mapped claims, such as 'admins in list.groups'; a new rule needs one, and an empty one matches every login
     #[arg(long, value_name = "EXPRESSION")]
     pub(crate) selector: Option<String>,
     /// What to grant: role, policy or management

@@ -3,9 +3,9 @@
 use super::replicated;
 use crate::{
     args::auth::{MethodArgs, MethodCommand, RoleArgs, RoleCommand, RuleArgs, RuleCommand},
-    output::{self, Text, View, pairs, row},
+    output::{Text, View, pairs, row},
 };
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use floe_api::{
     ApiClient,
     route::endpoint,
@@ -101,6 +101,18 @@ fn describe_method(method: &AuthMethod) -> View {
     ]
 }
 
+/// An issuer also signs JWTs for other services, and each of those could log in with the ones that it receives. `config` is the method's,
+/// as the user has written it.
+pub(super) fn require_audiences(method: &AuthMethod, config: &serde_json::Value) -> anyhow::Result<()> {
+    let mut fields = config.as_object().into_iter().flatten();
+    let is_stated = fields.any(|(name, value)| name.eq_ignore_ascii_case("BoundAudiences") && value.is_array());
+    ensure!(
+        method.is_oidc() || is_stated,
+        "without BoundAudiences, a JWT that was issued for any other service is accepted: list this cluster's, or state an empty list"
+    );
+    Ok(())
+}
+
 async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &MethodArgs) -> anyhow::Result<View> {
     set_if_given(&mut method.kind, flags.kind.as_ref().map(|kind| kind.to_uppercase()).as_ref());
     set_if_given(&mut method.token_locality, flags.token_locality.as_ref());
@@ -108,16 +120,15 @@ async fn write_method(client: &ApiClient, mut method: AuthMethod, flags: &Method
     method.max_token_ttl = flags.max_token_ttl.map_or(method.max_token_ttl, TextDuration);
     method.is_default = flags.default.unwrap_or(method.is_default);
     if let Some(config) = &flags.config {
-        let decoded = wire::from_slice(read_argument(config)?.as_bytes()).context("read -config")?;
+        let given: serde_json::Value = serde_json::from_str(&read_argument(config)?).context("read -config")?;
+        let decoded = wire::from_value(given.clone()).context("read -config")?;
         if let Some(field) = decoded.unknown.first() {
             bail!("-config has an unknown field: {field}");
         }
         method.config = decoded.value;
+        require_audiences(&method, &given)?;
     }
     let method = client.call(endpoint::CreateAuthMethod, &[], &method).await?.value;
-    if !method.is_oidc() && method.config.audiences.is_empty() {
-        output::warning("without BoundAudiences, a JWT that was issued for any other service is accepted");
-    }
     View::json_or(flags.output.json, &method, describe_method)
 }
 
@@ -160,9 +171,6 @@ async fn write_rule(client: &ApiClient, mut rule: BindingRule, flags: &RuleArgs)
     }
     set_if_given(&mut rule.bind_name, flags.bind_name.as_ref());
     let rule = client.call(endpoint::CreateBindingRule, &[], &rule).await?.value;
-    if rule.selector.is_empty() {
-        output::warning("the rule has no selector, so it applies to everyone who can get a token from the provider");
-    }
     View::json_or(flags.output.json, &rule, describe_rule)
 }
 
@@ -170,6 +178,11 @@ pub(super) async fn rule(client: &ApiClient, command: &RuleCommand) -> anyhow::R
     let read = async |id: &String| client.call(endpoint::ReadBindingRule(id.clone()), &[], &()).await.map(|response| response.value);
     match command {
         RuleCommand::Create { auth_method, fields } => {
+            // With GitHub or Google as the provider, that is anyone.
+            ensure!(
+                fields.selector.is_some(),
+                "without -selector, the rule applies to everyone who can get a token from the provider: add one, or state -selector ''"
+            );
             write_rule(client, BindingRule { auth_method: auth_method.clone(), ..BindingRule::default() }, fields).await
         }
         RuleCommand::Update { id, fields } => write_rule(client, read(id).await?, fields).await,

@@ -23,7 +23,11 @@ fn a_ci_job_logs_in_with_an_rs256_jwt() {
         let config = json!({"JWTValidationPubKeys": [key], "BoundAudiences": ["floe"], "ClaimMappings": {"repository": "repository"}});
         let create =
             "acl auth-method create -name idp -type jwt -default -max-token-ttl 10m -token-name-format ${value.repository} -config";
-        floe(world, create, &[&config.to_string()]).ok();
+        floe(world, create, &[&json!({"JWTValidationPubKeys": [key]}).to_string()]).fails(1, &["without BoundAudiences"]);
+        let for_all = json!({"JWTValidationPubKeys": [key], "BoundAudiences": [], "ClaimMappings": config["ClaimMappings"]});
+        floe(world, create, &[&for_all.to_string()]).ok();
+        floe(world, "acl auth-method update idp -config", &[&config.to_string()]).ok();
+        floe(world, "acl binding-rule create -auth-method idp -bind-type management", &[]).fails(1, &["without -selector"]);
         bind(world, "value.repository == \"example/shop\"");
         let login = |repository: &str| {
             world.file("claims", json!({"aud": "floe", "iat": jiff::Timestamp::now().as_second(), "repository": repository}).to_string());

@@ -269,7 +269,7 @@ struct Method {
 
 impl Method {
     fn named(self, name: &str) -> anyhow::Result<AuthMethod> {
-        let config = wire::from_value(self.config).context("config")?;
+        let config = wire::from_value(self.config.clone()).context("config")?;
         ensure!(config.unknown.is_empty(), "config has an unknown field: {}", config.unknown.join(", "));
         let method = AuthMethod {
             name: name.to_owned(),
@@ -283,6 +283,7 @@ impl Method {
         };
         ensure!(method.config.client_secret.is_empty(), "config.OIDCClientSecret would be in the Nix store: use clientSecretFile");
         method.check().map_err(anyhow::Error::msg)?;
+        crate::commands::auth::require_audiences(&method, &self.config)?;
         Ok(method)
     }
 }
