@@ -32,7 +32,7 @@ mod signers;
 #[doc(hidden)]
 pub mod simulation;
 
-pub use crate::core::backup::{RestoreError, SnapshotConfig, Target, restore, restore_in_chunks, restored_tokens_warning};
+pub use crate::core::backup::{RestoreError, RestoreOptions, SnapshotConfig, Target, restore, restore_in_chunks, restored_tokens_warning};
 pub use crate::core::federation::{DeclaredPeer, FederationAddress};
 pub use crate::core::nodes::SentAllocs;
 pub use crate::core::problems::{HEARTBEAT as HEARTBEAT_RECEIVER, NotificationConfig, Receiver};

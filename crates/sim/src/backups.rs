@@ -92,7 +92,8 @@ impl World {
         };
         let calls: Vec<(String, Call)> = backup.values.iter().map(record_write).collect();
         let chunk_size = backup.bytes.len() / usize::try_from(1 + self.random_below(MAX_CHUNKS)).unwrap_or(1) + 1;
-        let request = async move { floe_server::restore_in_chunks(&server, backup.bytes.into(), true, chunk_size).await };
+        let options = floe_server::RestoreOptions { force: true, revives_tokens: false };
+        let request = async move { floe_server::restore_in_chunks(&server, backup.bytes.into(), options, chunk_size).await };
         let done = timeout(RESTORE_TIMEOUT, Rc::clone(&self.executor).run_as(owner, request)).await;
         match done {
             Ok(Some(Ok(restored))) => {

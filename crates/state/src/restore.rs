@@ -106,6 +106,9 @@ pub struct Restore {
     pub digest: Digest,
     /// Restore even if the backup is redacted or from another cluster.
     pub force: bool,
+    /// Keep this cluster's ACL tokens in place of the backup's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_tokens: bool,
 }
 
 /// The most recent completed restore.
@@ -203,6 +206,12 @@ pub fn check(backup: &Metadata, state: &State, cluster_id: &str, force: bool) ->
     if backup.redacted { Err(RestoreRefusal::Redacted) } else { Ok(()) }
 }
 
+/// Whether a restore keeps the present ACL tokens by default, so that one that was deleted after it leaked stays deleted. The backup of
+/// another cluster brings its tokens, because that is a recovery, and this cluster knows nothing of them.
+pub fn keeps_tokens(backup: &Metadata, state: &State, cluster_id: &str) -> bool {
+    backup.cluster_id == cluster_id && state.cluster_version() >= floe_model::DATA_SAFETY_SINCE
+}
+
 /// Refuses a backup version that this cluster's servers may not support.
 pub(crate) fn check_version(snapshot: u32, state: &State) -> Result<(), RestoreRefusal> {
     let cluster = state.cluster_version();
@@ -292,6 +301,7 @@ impl State {
         for id in backup.refused_clients.keys() {
             refused_clients.insert(id.clone(), ());
         }
+        let acl_tokens = if request.keeps_tokens { &self.acl_tokens } else { &backup.acl_tokens }.clone();
         let restored = Restored { id: request.id.clone(), index, digest: request.digest };
         Ok(State(Arc::new(crate::tables::Tables {
             log_index: self.log_index,
@@ -304,6 +314,7 @@ impl State {
             restored,
             staging: None,
             root_keys,
+            acl_tokens,
             ..Arc::unwrap_or_clone(backup.with_tables_of(self, &[Backup::Kept, Backup::Excluded]).0)
         })))
     }

@@ -29,9 +29,10 @@ impl ApiClient {
     ///
     /// # Errors
     /// As [`ApiClient::get`].
-    pub async fn restore_snapshot(&self, bytes: Vec<u8>, force: bool) -> Result<SnapshotRestoreResponse, ApiError> {
+    pub async fn restore_snapshot(&self, bytes: Vec<u8>, force: bool, revive_tokens: bool) -> Result<SnapshotRestoreResponse, ApiError> {
         let body = Body { content_type: "application/octet-stream", bytes: bytes.into() };
-        let response = self.send(Method::PUT, PATH, &[("force", force.to_string())], Some(body), Some(RESTORE_TIMEOUT)).await?;
+        let query = [("force", force.to_string()), ("revive_tokens", revive_tokens.to_string())];
+        let response = self.send(Method::PUT, PATH, &query, Some(body), Some(RESTORE_TIMEOUT)).await?;
         Ok(decode(PATH, response).await?.value)
     }
 

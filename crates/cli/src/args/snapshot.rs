@@ -7,13 +7,16 @@ use std::path::PathBuf;
 pub(crate) enum SnapshotCommand {
     /// Save a snapshot of the cluster state to a file
     Save(SnapshotSaveArgs),
-    /// Replace the cluster state with a snapshot, and list the ACL tokens that it brings back
+    /// Replace the cluster state with a snapshot; a snapshot of this cluster leaves the ACL tokens as they are
     Restore {
         /// Snapshot file
         file: PathBuf,
         /// Allow a redacted snapshot, or one from another cluster, to replace existing jobs
         #[arg(long)]
         force: bool,
+        /// Replace the ACL tokens too, which makes deleted ones valid again
+        #[arg(long)]
+        revive_tokens: bool,
     },
     /// Show a snapshot's metadata, tables and root keys
     Inspect {

@@ -271,7 +271,9 @@ fn run_operator(global: &Global, command: OperatorCommand) -> anyhow::Result<Exi
         OperatorCommand::Autopilot { command: AutopilotCommand::Health { json } } => block_on(operator::health(&client(global)?, json)),
         OperatorCommand::Snapshot { command } => match command {
             SnapshotCommand::Save(args) => block_on(operator::snapshot::save(&client(global)?, &args)),
-            SnapshotCommand::Restore { file, force } => block_on(operator::snapshot::restore(&client(global)?, &file, force)),
+            SnapshotCommand::Restore { file, force, revive_tokens } => {
+                block_on(operator::snapshot::restore(&client(global)?, &file, force, revive_tokens))
+            }
             SnapshotCommand::Inspect { file, json } => operator::snapshot::inspect(&file, json).map(Termination::report),
             SnapshotCommand::Redact { file, copy, overwrite } => {
                 operator::snapshot::redact(&file, &copy, overwrite).map(Termination::report)

@@ -30,6 +30,7 @@ fn restore_commands(bytes: &[u8]) -> (Vec<Command>, Command) {
     };
     let metadata = archive::decode(bytes).unwrap().metadata;
     let commit = Restore {
+        keeps_tokens: false,
         id: "r".to_owned(),
         cluster_id: "new".to_owned(),
         cluster_version: metadata.cluster_version,

@@ -71,11 +71,12 @@ fn save_failure(error: SaveError) -> Failure {
 
 /// Replaces the state with an archive's. An archive that is redacted or from another cluster needs `force`, unless nothing would be lost.
 pub(super) async fn restore(ctx: &Ctx) -> Result<Reply, Failure> {
-    let force = ctx.query.flag("force").map_err(Failure::bad)?;
+    let flag = |name| ctx.query.flag(name).map_err(Failure::bad);
+    let options = backup::RestoreOptions { force: flag("force")?, revives_tokens: flag("revive_tokens")? };
     let server = ctx.server()?;
     // Ignore a failed read: without a leader, the restore below fails too and reports its own error.
     let before = server.consensus().linearizable().await.unwrap_or_else(|_| server.view());
-    let restored = backup::restore(server.consensus(), ctx.body.clone(), force).await.map_err(restore_failure)?;
+    let restored = backup::restore(server.consensus(), ctx.body.clone(), options).await.map_err(restore_failure)?;
     let warnings = warnings_after_restore(server, &before).await.join("\n");
     let response = SnapshotRestoreResponse { content_digest: restored.digest.to_string(), index: restored.index, warnings };
     Reply::written(&response, restored.index)

@@ -170,7 +170,8 @@ fn restore(m: &mut StateMachine, bytes: &[u8]) -> Result<(), RestoreRefusal> {
     let id = format!("r{}", m.log.len());
     let stage = StageRestore { id: id.clone(), total: bytes.len() as u64, at: 0, bytes: ArchiveChunk::from(bytes) };
     m.run(Command::StageRestore(stage));
-    let request = Restore { id, cluster_id: "here".to_owned(), cluster_version: 0, digest: Digest::default(), force: false };
+    let request =
+        Restore { id, cluster_id: "here".to_owned(), cluster_version: 0, digest: Digest::default(), force: false, keeps_tokens: false };
     match m.run(Command::Restore(request)).outcome {
         Outcome::Restored(_) => Ok(()),
         Outcome::Refused(Refusal::Restore(refusal)) => Err(refusal),

@@ -124,7 +124,14 @@ fn restore_keeps_the_current_links_and_revives_no_link_or_token() {
     join(&mut m, link("ash", "d", 2), Some("t")).unwrap();
     let (id, bytes) = ("r".to_owned(), ArchiveChunk::from(backup.as_slice()));
     m.run(Command::StageRestore(StageRestore { id: id.clone(), total: backup.len() as u64, at: 0, bytes }));
-    let restore = Restore { id, cluster_id: String::new(), cluster_version: CLUSTER_VERSION, digest: Digest::default(), force: false };
+    let restore = Restore {
+        id,
+        cluster_id: String::new(),
+        cluster_version: CLUSTER_VERSION,
+        digest: Digest::default(),
+        force: false,
+        keeps_tokens: false,
+    };
     assert!(matches!(m.run(Command::Restore(restore)).outcome, Outcome::Restored(_)));
     assert_eq!(m.state.region_links().map(|link| link.name.as_str()).collect::<Vec<_>>(), ["ash"]);
     assert_eq!(join(&mut m, link("hel", "c", 1), Some("t")), Err(RegionRefusal::TokenUsed("ash".to_owned())));

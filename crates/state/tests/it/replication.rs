@@ -317,7 +317,8 @@ fn a_deletion_still_arrives_after_leaving_and_joining_again() {
 fn restore(m: &mut StateMachine, backup: &State) {
     let (bytes, id) = (archive::encode(backup, Origin::default()).unwrap(), format!("r{}", m.state.index()));
     m.run(Command::StageRestore(StageRestore { id: id.clone(), total: bytes.len() as u64, at: 0, bytes: bytes.as_slice().into() }));
-    let request = Restore { id, cluster_id: String::new(), cluster_version: 14, digest: Digest::default(), force: true };
+    let request =
+        Restore { id, cluster_id: String::new(), cluster_version: 14, digest: Digest::default(), force: true, keeps_tokens: false };
     assert!(matches!(m.run(Command::Restore(request)).outcome, Outcome::Restored(_)));
 }
 

@@ -26,7 +26,14 @@ fn chunk(id: &str, total: usize, offset: usize, bytes: &[u8]) -> Command {
 }
 
 fn restore(id: &str, force: bool) -> Command {
-    Command::Restore(Restore { id: id.to_owned(), cluster_id: CLUSTER_ID.to_owned(), cluster_version: 1, digest: Digest::default(), force })
+    Command::Restore(Restore {
+        id: id.to_owned(),
+        cluster_id: CLUSTER_ID.to_owned(),
+        cluster_version: 1,
+        digest: Digest::default(),
+        force,
+        keeps_tokens: false,
+    })
 }
 
 /// The commands for a full restore, with chunks of `size` bytes.
@@ -49,6 +56,19 @@ fn fresh() -> StateMachine {
     let mut m = StateMachine::default();
     m.run(Command::SetClusterVersion { version: 1 });
     m
+}
+
+#[test]
+fn a_restore_keeps_the_tokens_only_in_cluster_version_18() {
+    let metadata = archive::decode(&backup(&State::default(), |_| {})).unwrap().metadata;
+    let keeps = |version, cluster| {
+        let mut m = StateMachine::default();
+        m.run(Command::SetClusterVersion { version });
+        floe_state::restore::keeps_tokens(&metadata, &m.state, cluster)
+    };
+    assert_eq!([keeps(17, CLUSTER_ID), keeps(18, CLUSTER_ID), keeps(18, "new")], [false, true, false]);
+    let Command::Restore(request) = restore("r", false) else { panic!() };
+    assert_eq!([false, true].map(|keeps_tokens| Command::Restore(Restore { keeps_tokens, ..request.clone() }).since()), [17, 18]);
 }
 
 #[test]

@@ -31,9 +31,11 @@ routes! {
     SnapshotStatus: Get "/v1/operator/snapshot/status", Area(Area::Operator, Level::Read), Server,
         () => Vec<crate::snapshot_status::SnapshotTargetStatus>, [], snapshot::status().await;
 
-    /// Restore the snapshot in the body. `force` allows a redacted or foreign one. `Warnings` lists the ACL tokens that it brings back.
+    /// Restore the snapshot in the body. `force` allows a redacted or foreign one. The present ACL tokens stay, unless the
+    /// snapshot is foreign or `revive_tokens` is set. `Warnings` lists those that it brings back.
     RestoreSnapshot: Put "/v1/operator/snapshot", Management, Server,
-        Raw => types::SnapshotRestoreResponse, [max_body(crate::MAX_SNAPSHOT_BODY_BYTES), query("force:bool")], snapshot::restore().await;
+        Raw => types::SnapshotRestoreResponse, [max_body(crate::MAX_SNAPSHOT_BODY_BYTES), query("force:bool revive_tokens:bool")],
+        snapshot::restore().await;
 
     /// Read whether this is an empty cluster that should be recovered from its backup repository before it gets jobs.
     RecoveryStatus: Get "/v1/operator/recovery", Area(Area::Operator, Level::Read), Server,

@@ -71,10 +71,10 @@ fn read(path: &Path, decode: fn(&[u8]) -> Result<Archive, ArchiveError>) -> anyh
 }
 
 /// Replaces the cluster's state with a snapshot. The file is verified before it is sent.
-pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force: bool) -> anyhow::Result<ExitCode> {
+pub(in crate::commands) async fn restore(client: &ApiClient, path: &Path, force: bool, revive_tokens: bool) -> anyhow::Result<ExitCode> {
     let bytes = read_bounded(path, MAX_ARCHIVE_BYTES).with_context(|| format!("read {}", path.display()))?;
     let metadata = archive::verify_for_transfer(&bytes).with_context(|| path.display().to_string())?;
-    let restored = client.restore_snapshot(bytes, force).await?;
+    let restored = client.restore_snapshot(bytes, force, revive_tokens).await?;
     output::line(format!(
         "Restored the snapshot of {} (cluster {}, index {}): content {}, index {} now",
         output::timestamp(metadata.created.0),

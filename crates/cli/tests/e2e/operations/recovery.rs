@@ -160,7 +160,13 @@ fn single_server_recovers_from_a_backup_and_lists_restored_tokens() {
         let [leaked, kept] = tokens.each_ref().map(|token| text(&token["AccessorID"]));
         operator.run("`floe operator snapshot save FILE`", "save", &[]).ok();
         world.floe(&["acl", "token", "delete", leaked]).ok();
-        let warning = operator.run("`floe operator snapshot restore FILE`", "restore", &[]).fails(0, &[leaked, "floe acl token delete"]);
+        world.floe(&["acl", "token", "create", "-type", "management", "-name", "newer"]).ok();
+        let restore = |flags| operator.run("`floe operator snapshot restore FILE`", "restore", flags);
+        let names = || ["leaked", "kept", "newer"].map(|name| world.floe(&["acl", "token", "list"]).ok().contains(name));
+        restore(&[]).ok();
+        assert_eq!(names(), [false, true, true]);
+        let warning = restore(&["-revive-tokens"]).fails(0, &[leaked, "floe acl token delete"]);
+        assert_eq!(names(), [true, true, false]);
         assert!(!warning.contains(kept), "{warning}");
 
         operator.corrupt("server/raft.redb");

@@ -11,7 +11,7 @@ mod tokens;
 
 pub(crate) use recover::{RecoverError, recover, status as recovery_status};
 pub(crate) use repository::{check_owner, clusters_in, expired_snapshots};
-pub use restore::{RestoreError, restore, restore_in_chunks};
+pub use restore::{RestoreError, RestoreOptions, restore, restore_in_chunks};
 pub use schedule::SnapshotConfig;
 pub(crate) use schedule::{SnapshotAgents, SnapshotStatus};
 pub use target::Target;

@@ -10,7 +10,7 @@ use floe_state::{
     Command, Outcome,
     archive::{self, Archive, ArchiveError},
     command::Refusal,
-    restore::{ArchiveChunk, MAX_CHUNK_BYTES, Restore, Restored, StageRestore, check},
+    restore::{ArchiveChunk, MAX_CHUNK_BYTES, Restore, Restored, StageRestore, check, keeps_tokens},
 };
 use std::time::Duration;
 
@@ -42,19 +42,34 @@ pub enum RestoreError {
     Stopping,
 }
 
+/// What the caller allows a restore.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreOptions {
+    /// Accept a backup that is redacted, or from another cluster.
+    pub force: bool,
+    /// Replace the present ACL tokens with the backup's.
+    pub revives_tokens: bool,
+}
+
 /// Replaces the cluster state. Problems that can be detected up front are reported before anything is written.
 ///
 /// # Errors
 /// If the restore is refused or cannot be committed. It is applied either completely or not at all.
-pub async fn restore(consensus: &Consensus, bytes: Bytes, force: bool) -> Result<Restored, RestoreError> {
-    restore_in_chunks(consensus, bytes, force, MAX_CHUNK_BYTES).await
+pub async fn restore(consensus: &Consensus, bytes: Bytes, options: RestoreOptions) -> Result<Restored, RestoreError> {
+    restore_in_chunks(consensus, bytes, options, MAX_CHUNK_BYTES).await
 }
 
 /// Like [`restore`], with a chunk size that is clamped to between 1 and [`MAX_CHUNK_BYTES`] bytes.
 ///
 /// # Errors
 /// See [`RestoreError`].
-pub async fn restore_in_chunks(consensus: &Consensus, bytes: Bytes, force: bool, chunk_bytes: usize) -> Result<Restored, RestoreError> {
+pub async fn restore_in_chunks(
+    consensus: &Consensus,
+    bytes: Bytes,
+    options: RestoreOptions,
+    chunk_bytes: usize,
+) -> Result<Restored, RestoreError> {
+    let RestoreOptions { force, revives_tokens } = options;
     let cluster_id = consensus.cluster().ok_or(RestoreError::NoCluster)?.to_string();
     let archive = decode_archive(bytes.clone()).await?;
     let view = consensus.linearizable().await?;
@@ -68,7 +83,8 @@ pub async fn restore_in_chunks(consensus: &Consensus, bytes: Bytes, force: bool,
         offset += chunk.len() as u64;
     }
     let (cluster_version, digest) = (archive.metadata.cluster_version, archive.state.content_digest());
-    let last = Restore { id, cluster_id, cluster_version, digest, force };
+    let keeps_tokens = !revives_tokens && keeps_tokens(&archive.metadata, &view, &cluster_id);
+    let last = Restore { id, cluster_id, cluster_version, digest, force, keeps_tokens };
     match propose_with_retry(consensus, Command::Restore(last)).await? {
         Outcome::Restored(restored) => {
             tracing::warn!(index = restored.index, content = %restored.digest, "the cluster's state was replaced by a snapshot");

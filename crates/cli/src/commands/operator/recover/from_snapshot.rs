@@ -183,7 +183,8 @@ async fn create_log(
 }
 
 async fn restore(consensus: &Consensus, bytes: Vec<u8>, refused_ids: &[String]) -> anyhow::Result<()> {
-    floe_server::restore(consensus, bytes.into(), false).await?;
+    // This state is new, so only the snapshot has tokens.
+    floe_server::restore(consensus, bytes.into(), floe_server::RestoreOptions { force: false, revives_tokens: true }).await?;
     for id in refused_ids {
         let outcome = consensus.propose(Command::RefuseAgent { id: id.clone() }).await?.outcome;
         if let Outcome::Refused(reason) = outcome {

@@ -24,7 +24,8 @@ pub(super) fn snapshot(w: &World) -> Vec<u8> {
 pub(super) fn restore_snapshot(w: &mut World, bytes: &[u8]) {
     let id = format!("restore {}", w.state.index());
     w.run(Command::StageRestore(StageRestore { id: id.clone(), total: bytes.len() as u64, at: 0, bytes: bytes.into() }));
-    let restore = Restore { id, cluster_id: String::new(), cluster_version: 1, digest: Digest::default(), force: true };
+    let restore =
+        Restore { id, cluster_id: String::new(), cluster_version: 1, digest: Digest::default(), force: true, keeps_tokens: false };
     assert!(matches!(w.run(Command::Restore(restore)), Outcome::Restored(_)));
 }
 

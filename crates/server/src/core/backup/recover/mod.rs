@@ -146,7 +146,9 @@ pub(crate) async fn recover(server: &Server, request: &RecoveryRequest, with_fil
             short(&snapshot.id)
         ));
     } else {
-        super::restore(server.consensus(), bytes.into(), request.force).await.map_err(Box::new)?;
+        super::restore(server.consensus(), bytes.into(), super::RestoreOptions { force: request.force, revives_tokens: false })
+            .await
+            .map_err(Box::new)?;
         if let Err(error) = mark_takeover(server, &repository, all).await {
             warnings = format!("{warnings}\nthe previous owner may go on writing to the repository: {}", floe_errors::chain(&error));
         }
