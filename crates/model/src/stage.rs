@@ -108,7 +108,7 @@ pub fn apply_to_app(app: Option<&str>, stage: &str, jobs: &mut [&mut Job]) -> Re
 /// Checks a job in a stage's namespace, however it was submitted.
 ///
 /// # Errors
-/// If it could have the original's data or host names.
+/// If it could have the original's data, host names or keys.
 pub fn check(job: &Job) -> Result<(), String> {
     check_in(job.namespace.as_str(), job)
 }
@@ -121,7 +121,9 @@ pub fn check_in(stage: &str, job: &Job) -> Result<(), String> {
     let namespace = job.namespace.as_str();
     let volume = written_volumes([job]).into_iter().find(|volume| !volume.is_named && !volume.name.starts_with(&volume_prefix(namespace)));
     let host = claimed_hostnames(job).find(|(host, _)| !has_part(host, stage)).map(|(host, _)| format!("it has the host name {host}"));
-    let reason = volume.map(|volume| format!("it writes {volume}")).or(host).or_else(|| obstacle(stage, job));
+    // Its task would get the key of the store that has production's archives.
+    let archive = job.task_groups.iter().find(|group| group.has_archive()).map(|group| format!("group {:?} has an archive", group.name));
+    let reason = volume.map(|volume| format!("it writes {volume}")).or(host).or(archive).or_else(|| obstacle(stage, job));
     reason.map_or(Ok(()), |reason| Err(format!("namespace {namespace:?} is a stage, so submit the job with -stage {stage}: {reason}")))
 }
 
@@ -224,6 +226,14 @@ mod tests {
         assert_eq!(redirects, ["pr-1.www.a.com https://pr-1.a.com/x", " https://b.com"]);
         let sources: Vec<_> = [&writer, &reader].iter().flat_map(|job| job.task_groups[0].volumes.values()).map(|v| &*v.source).collect();
         assert_eq!((sources, writer.namespace.as_str()), (vec!["pr-1_data", "models", "pr-1_data"], "pr-1"));
+    }
+
+    #[test]
+    fn a_stage_has_no_archive() {
+        let mut database = job(json!({ "Name": "db", "Backup": { "Archive": true } }));
+        assert!(check_in("qa", &database).unwrap_err().contains("group \"db\" has an archive"));
+        apply("qa", &mut [&mut database]).unwrap();
+        assert_eq!(check(&database), Ok(()));
     }
 
     #[test]
