@@ -173,6 +173,10 @@ fn staged_host(stage: &str, host: &str) -> String {
 fn rename_hosts(stage: &str, service: &mut Service, own: &BTreeSet<String>) {
     let rename = |host: &mut String| *host = staged_host(stage, host);
     service.hostnames.iter_mut().for_each(rename);
+    // An app that knows only production's name fails the stage's visitors, and must fail its check too.
+    let headers = service.checks.iter_mut().flat_map(|check| &mut check.header).filter(|(name, _)| name.eq_ignore_ascii_case("host"));
+    let is_own = |host: &&mut String| host.split(':').next().is_some_and(|name| own.contains(&name.to_ascii_lowercase()));
+    headers.flat_map(|(_, values)| values).filter(is_own).for_each(rename);
     let Some(ingress) = &mut service.ingress else { return };
     ingress.canary_hostnames.iter_mut().for_each(rename);
     for redirect in &mut ingress.redirects {
@@ -226,6 +230,15 @@ mod tests {
         assert_eq!(redirects, ["pr-1.www.a.com https://pr-1.a.com/x", " https://b.com"]);
         let sources: Vec<_> = [&writer, &reader].iter().flat_map(|job| job.task_groups[0].volumes.values()).map(|v| &*v.source).collect();
         assert_eq!((sources, writer.namespace.as_str()), (vec!["pr-1_data", "models", "pr-1_data"], "pr-1"));
+    }
+
+    #[test]
+    fn a_check_sends_the_stages_host_name() {
+        let checks = ["a.com", "a.com:443", "localhost"].map(|host| json!({ "Header": { "host": [host] } }));
+        let mut site = job(json!({ "Services": [{ "Hostnames": ["a.com"], "Checks": checks }] }));
+        apply("qa", &mut [&mut site]).unwrap();
+        let sent: Vec<_> = site.task_groups[0].services[0].checks.iter().map(|check| &*check.header["host"][0]).collect();
+        assert_eq!(sent, ["qa.a.com", "qa.a.com:443", "localhost"]);
     }
 
     #[test]
