@@ -1,9 +1,10 @@
 //! The files that a task has written into a `VOLUME` of its image, at which its job mounts nothing. They end with the allocation.
 
 use crate::{
-    AllocId, Task,
+    AllocId, Allocation, Task,
     bind_mount::BindMount,
     container::{blocks, config_strings, image_setting, is_valid_name},
+    phrase::Phrase,
 };
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -26,6 +27,14 @@ pub struct ImageFiles {
     pub kept_in: String,
     /// Why the node cannot copy them; empty if it can.
     pub obstacle: String,
+    /// Whether `path` is no `VOLUME`, but a database server's directory among the container's own files. Even a restart discards those.
+    pub is_in_container: bool,
+}
+
+/// The task event in which the node has reported such files with `phrase`.
+pub fn reported(alloc: &Allocation, phrase: Phrase) -> Option<String> {
+    let tasks = alloc.task_states.unpack();
+    tasks.values().flat_map(|task| &task.events).map(|event| &event.display_message).find(|message| phrase.is_in(message)).cloned()
 }
 
 /// Whether the task declares that what it writes at `path` may be lost: by a tmpfs, an anonymous volume, or a directory of its allocation.

@@ -10,6 +10,7 @@ string_enum! {
         AclDisabled = "ACL support disabled",
         AwaitsImage = "send it with floe image push",
         AwaitsVariable = "the task waits until floe var put creates it",
+        DatabaseInContainer = "its database is on no volume",
         ImageFilesKept = "is in a volume that the job does not have",
         IndexMismatch = "Enforcing job modify index",
         MissingInput = "Missing: ",

@@ -41,3 +41,14 @@ pub fn image_volume_dirs(scratch: &Path) -> Result<Vec<(PathBuf, OwnedFd)>, Syst
     // Only one of a volume's two places has files.
     Ok(places.filter_map(|(path, place)| Some((path, root.find_no_follow(&place).ok()?))).collect())
 }
+
+/// The directory with a container's changes to its image, in the scratch directory of a task. A task that has not started has none.
+///
+/// # Errors
+/// If the directory cannot be opened.
+pub fn changed_files(scratch: &Path) -> Result<Option<OwnedFd>, SystemError> {
+    if scratch.is_symlink() || !scratch.is_dir() {
+        return Ok(None);
+    }
+    Ok(Root::open(scratch)?.find_no_follow(Path::new("upper")).ok())
+}

@@ -67,7 +67,7 @@ pub use enter::{
 };
 pub use error::{SystemError, chain};
 pub use external::{DriverError, DriverState, ExternalDriver, ExternalTask, clean_up_external_tasks};
-pub use image_data::image_volume_dirs;
+pub use image_data::{changed_files, image_volume_dirs};
 pub use jail::{JAILED_VOLUME, Jail};
 pub use namespaces::HostNamespaces;
 pub use oom::{OomCounts, Reservation};

@@ -203,6 +203,10 @@ fn refusal(alloc: &Allocation, files: &ImageFiles, obstacle: Option<String>) -> 
         true => (volume_name(path), "To keep them, mount a new named volume at that path, and deploy: floe copies them into it."),
         false => (files.kept_in.clone(), "An earlier release has copied them into a volume. Mount that volume at that path, and deploy."),
     };
+    let (subject, obstacle) = match files.is_in_container {
+        true => ("the container's directory", Some("They are a database: dump it, mount a volume there, and load the dump.".to_owned())),
+        false => ("its image's VOLUME", obstacle),
+    };
     let advice = obstacle.unwrap_or_else(|| {
         format!(
             "{way}\n      \
@@ -212,7 +216,7 @@ fn refusal(alloc: &Allocation, files: &ImageFiles, obstacle: Option<String>) -> 
     });
     let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     format!(
-        "\n  * task {task:?} of {} has written files into its image's VOLUME {path}, which end with it.\n    {advice}\n    \
+        "\n  * task {task:?} of {} has written files into {subject} {path}, which end with it.\n    {advice}\n    \
          To save them by hand: floe alloc exec -namespace {} -task {} {} tar -cC {} . >files.tar",
         alloc.name,
         alloc.namespace,

@@ -9,6 +9,7 @@ use floe_model::{
     data_volume::{DataVolume, Mobility},
     host_volume::VolumeClaim,
     ids::short,
+    image_files,
     phrase::Phrase,
     problem::Severity,
     service::requirements::group_services,
@@ -19,8 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(super) fn check(state: &State) -> Vec<Finding> {
-    let backed_up = state.jobs_that_write_volumes().filter(|job| job.task_groups.iter().any(|group| group.backup.is_some()));
-    let bypassed = backed_up.filter_map(|job| check_job(state, job));
+    let bypassed = state.jobs_that_write_volumes().filter_map(|job| database_in_container(state, job).or_else(|| check_job(state, job)));
     let mut found: Vec<_> = bypassed.chain(state.jobs_that_write_volumes().filter_map(|job| split(state, job))).collect();
     found.extend(two_writers(state));
     for finding in split_between_jobs(state).into_iter().chain(unfinished_transfers(state)) {
@@ -120,18 +120,25 @@ fn split(state: &State, job: &Job) -> Option<Finding> {
 /// The task event with this phrase, of a live allocation in a group that `is_watched`.
 fn reported(state: &State, job: &Job, phrase: Phrase, is_watched: impl Fn(&TaskGroup) -> bool) -> Option<String> {
     let live = state.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal());
-    live.filter(|alloc| job.group(&alloc.task_group).is_some_and(&is_watched)).find_map(|alloc| {
-        let tasks = alloc.task_states.unpack();
-        let mut messages = tasks.values().flat_map(|task| &task.events).map(|event| &event.display_message);
-        messages.find(|message| phrase.is_in(message)).cloned()
-    })
+    live.filter(|alloc| job.group(&alloc.task_group).is_some_and(&is_watched)).find_map(|alloc| image_files::reported(alloc, phrase))
+}
+
+fn database_in_container(state: &State, job: &Job) -> Option<Finding> {
+    let cause = reported(state, job, Phrase::DatabaseInContainer, |_| true)?;
+    let summary = format!("Job {:?} has a database outside its volumes", job.id);
+    let finding = Finding::new(Object::job(job), Kind::VolumeBypassed, Severity::Critical, &summary).cause(cause);
+    Some(finding.next(
+        "Dump the database with floe exec. Then correct the mount's path, deploy, and load the dump.",
+        job_command("job status", job),
+    ))
 }
 
 fn check_job(state: &State, job: &Job) -> Option<Finding> {
     let cause = reported(state, job, Phrase::VolumeBypassed, |group| group.backup.is_some())?;
     let summary = format!("Job {:?} has data outside the volume that is backed up", job.id);
     let finding = Finding::new(Object::job(job), Kind::VolumeBypassed, Severity::Warning, &summary).cause(cause);
-    let next = "Mount a new volume at that path, and deploy: floe copies the files into it. If they may go, mount a tmpfs there.";
+    let next =
+        "Mount a volume with a new name at that path, and deploy: floe copies the files into it. If they may go, mount a tmpfs there.";
     Some(finding.next(next, job_command("job status", job)))
 }
 

@@ -65,13 +65,17 @@ pub(crate) fn is_staging(name: &OsStr) -> bool {
 /// # Errors
 /// If a directory cannot be read. A volume that does not exist has none.
 pub fn server_directory(root: &Path) -> io::Result<Option<PathBuf>> {
+    server_directory_within(root, MAX_SERVER_DEPTH)
+}
+
+pub(crate) fn server_directory_within(root: &Path, max_depth: usize) -> io::Result<Option<PathBuf>> {
     let mut pending = VecDeque::from_iter(root.is_dir().then(|| (root.to_owned(), 0)));
     for _ in 0..MAX_SEARCHED_DIRECTORIES {
         let Some((directory, depth)) = pending.pop_front() else { break };
         if engine_of(&directory).is_some_and(|engine| engine != Engine::KeyValue) {
             return Ok(Some(directory));
         }
-        let entries = if depth < MAX_SERVER_DEPTH { fs::read_dir(&directory).if_exists()? } else { None };
+        let entries = if depth < max_depth { fs::read_dir(&directory).if_exists()? } else { None };
         for entry in entries.into_iter().flatten().take(MAX_SEARCHED_ENTRIES) {
             let entry = entry?;
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) && !is_staging(&entry.file_name()) {

@@ -125,6 +125,26 @@ fn the_files_in_an_images_volume_refuse_what_ends_their_task_outside_a_deploy() 
     });
 }
 
+#[test]
+fn a_database_in_the_containers_own_files_fails_its_release_and_refuses_the_next() {
+    world(|world| {
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
+        let deploy = |path: &str, flags: &str| {
+            let script = "mkdir -p /data/pg/pg_wal; echo 17 >/data/pg/PG_VERSION; sleep 1000";
+            let app = format!(r#"name = "wiki"; image = "{image}"; workers.db = "{script}"; volumes.data = "{path}";"#);
+            let more = r#"job.db.update.min_healthy_time = "5s"; job.db.group.db.task.db.user = "root";"#;
+            let file = world.file("wiki.nix", format!("{{ app = {{ {app} }}; {more} }}"));
+            cluster.sh(&wiki, &format!("floe deploy {flags} {} >&2", file.display()))
+        };
+        deploy("/date", "").fails(2, &["its database is on no volume", "mount one at /data/pg"]);
+        let is_open = |all: &serde_json::Value| all.to_string().contains("has a database outside its volumes").then_some(());
+        cluster.agent.api().wait("the problem opens", "/v1/problems?namespace=wiki", is_open);
+        deploy("/data", "-leave data").fails(1, &["the container's directory /data/pg", "dump it", "-leave /data/pg"]);
+        deploy("/data", "-leave data -leave /data/pg").ok();
+    });
+}
+
 /// Kills a deploy that adds a volume while its files are copied. `then` gets the command that repeats it.
 fn kill_during_copy(then: impl FnOnce(&Cluster, &dyn Fn()) + Send + 'static) {
     world(|world| {

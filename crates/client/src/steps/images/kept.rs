@@ -5,10 +5,13 @@
 
 use super::{config::scratch_dir, engine_mounts::add_volume};
 use floe_errors::IfExists;
-use floe_model::{AllocId, Allocation, bind_mount::BindMount, container::is_valid_name, image_files::ImageFiles};
+use floe_model::{
+    AllocId, Allocation, bind_mount::BindMount, container::is_valid_name, data_volume::DataVolume, disconnect::group_of,
+    image_files::ImageFiles,
+};
 use floe_node::{paths::NodePaths, task_names};
 use floe_runtime::TaskSpec;
-use floe_storage::disk::image_volumes::written;
+use floe_storage::disk::image_volumes::{database_in_container, written};
 use std::{collections::BTreeMap, fs, io, os::unix::fs::symlink};
 
 /// The named volume at each path.
@@ -30,13 +33,25 @@ pub(super) fn mount(paths: &NodePaths, alloc: &Allocation, task: &str, spec: &mu
     Ok(())
 }
 
+/// A group without a written volume has asked for no data to be kept, as a database for tests has.
+pub(super) fn has_volumes(alloc: &Allocation) -> bool {
+    group_of(alloc).is_some_and(|group| !DataVolume::written(group, &alloc.name).is_empty())
+}
+
 /// The files of the allocation's tasks.
 pub(crate) fn find(paths: &NodePaths, alloc: &Allocation) -> Result<Vec<ImageFiles>, String> {
     let (mut found, volumes) = (Vec::new(), paths.named_volumes(alloc.namespace.as_str()));
     for task in task_names(alloc) {
         let mut kept = recorded(paths, &alloc.id, &task)?;
+        let scratch = scratch_dir(paths, &alloc.id, &task);
+        if let Some(path) = database_in_container(&scratch)?.filter(|_| has_volumes(alloc)) {
+            let mut files = ImageFiles::default();
+            (files.alloc, files.task, files.path) = (alloc.id.clone(), task.clone(), path);
+            (files.is_in_container, files.obstacle) = (true, "the task's restart would discard them".to_owned());
+            found.push(files);
+        }
         // The original files stay until the allocation ends.
-        for (path, size) in written(&scratch_dir(paths, &alloc.id, &task))? {
+        for (path, size) in written(&scratch)? {
             let mut files = ImageFiles::default();
             // A volume gets its name once it is complete.
             files.kept_in = kept.remove(&path).filter(|name| volumes.join(name).exists()).unwrap_or_default();

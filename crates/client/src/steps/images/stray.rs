@@ -1,4 +1,4 @@
-//! Reports files in an image's own volume that the task's owner would expect in a backup. The servers make a problem of the event.
+//! Reports files outside a task's volumes that the task's owner would expect in a backup. The servers make a problem of the event.
 
 use super::{config::scratch_dir, kept};
 use crate::{
@@ -6,9 +6,8 @@ use crate::{
     host::Host,
 };
 use floe_errors::Backoff;
-use floe_model::{Allocation, data_volume::DataVolume, disconnect::group_of, phrase::Phrase, validate::runs_images};
-use floe_runtime::image_volume_dirs;
-use floe_storage::disk::image_volumes::written;
+use floe_model::{Allocation, disconnect::group_of, phrase::Phrase, validate::runs_images};
+use floe_storage::disk::image_volumes::{database_in_container, written};
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -38,9 +37,12 @@ fn search(host: &Host, alloc: &Allocation, task: &str) -> Result<ControlFlow<Opt
         return Ok(ControlFlow::Break(Some(format!("The image's VOLUME {path:.200} {}: {volume:?}", Phrase::ImageFilesKept))));
     }
     let scratch = scratch_dir(&host.paths, &alloc.id, task);
-    let has_volumes = group_of(alloc).is_some_and(|group| !DataVolume::written(group, &alloc.name).is_empty());
-    if !has_volumes || image_volume_dirs(&scratch).map_err(|error| floe_errors::chain(&error))?.is_empty() {
+    if !kept::has_volumes(alloc) {
         return Ok(ControlFlow::Break(None));
+    }
+    if let Some(path) = database_in_container(&scratch)? {
+        let message = format!("{}, so a restart loses it: mount one at {path:.200}", Phrase::DatabaseInContainer);
+        return Ok(ControlFlow::Break(Some(message)));
     }
     Ok(match written(&scratch)?.pop_first() {
         Some((path, _)) => ControlFlow::Break(Some(format!("{} at {path:.200}, where it has written files", Phrase::VolumeBypassed))),
