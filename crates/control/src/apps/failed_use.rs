@@ -32,6 +32,11 @@ pub(super) fn is_undoing_failure(state: &State, app: &App, old: &Mount, departur
     let releases: Vec<&Release> = state.releases_of(&app.namespace, &app.name).map(|release| &**release).collect();
     let successful = || releases.iter().filter(|release| release.status == ReleaseStatus::Successful && !release.is_removal());
 
+    // A worker that was refused as a database's second writer, in an app's first release. The server keeps the volume.
+    if successful().next().is_none() && departure == Departure::Unmounted && app.data.iter().all(|used| used.first_release != 0) {
+        return releases.iter().any(|release| release.number == 1)
+            && after.iter().any(|new| new.has_volume_of(old) && new.path == old.path);
+    }
     let Some(last_good) = successful().next().filter(|release| !release.is_expired) else { return false };
     let is_return = last_good.specs().flat_map(mounts).all(|good| after.iter().any(|new| new.is_same(&good)));
 

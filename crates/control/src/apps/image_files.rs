@@ -186,7 +186,7 @@ impl<'r> Successor<'r> {
         let fits = state.node(&volume.node_id).is_some_and(|node| floe_scheduler::feasibility_filter(self.job, self.group)(node));
         Some(match () {
             () if !is_kept && !files.kept_in.is_empty() => format!("they are in volume {:?} already", files.kept_in),
-            () if is_taken => "that volume has other data".to_owned(),
+            () if is_taken => "that volume is in use; choose a new name".to_owned(),
             () if others.iter().any(|other| other.volume.name == *name) => "the files of another task go there".to_owned(),
             () if has_copies => "each instance would get its own copy of that volume".to_owned(),
             () if !fits => format!("the new version cannot run on node {}", volume.node_name),

@@ -27,7 +27,7 @@ impl VolumeOperations {
                     if files::has_data(&directory).unwrap_or(false) {
                         return Ok(format!(
                             "{volume} is empty, while task {task:?} has data in its image's VOLUME {path:?}, which has no backup and is lost \
-                             with the allocation: mount the volume there"
+                             with the allocation: mount a volume with a new name there"
                         ));
                     }
                 }

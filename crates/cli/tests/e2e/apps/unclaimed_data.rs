@@ -145,6 +145,23 @@ fn a_database_in_the_containers_own_files_fails_its_release_and_refuses_the_next
     });
 }
 
+#[test]
+fn a_worker_leaves_the_volume_of_a_new_database_without_a_flag() {
+    world(|world| {
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
+        let deploy = |line: &str| {
+            let server = "sleep 2; mkdir -p /data/pg/pg_wal; cd /data/pg; echo 17 >PG_VERSION; sleep 1000";
+            let app =
+                format!(r#"name = "wiki"; image = "{image}"; workers = {{ db = "{server}"; w = "sleep 1000"; }}; volumes.data = "/data";"#);
+            let file = world.file("wiki.nix", format!("{{ app = {{ {app} }}; {line} }}"));
+            cluster.sh(&wiki, &format!("floe deploy {} >&2", file.display()))
+        };
+        deploy("").fails(2, &["config.mount = null"]);
+        deploy(r#"job.w.group.w.task.w.config.mount = null; job.w.update.min_healthy_time = "200ms";"#).ok();
+    });
+}
+
 /// Kills a deploy that adds a volume while its files are copied. `then` gets the command that repeats it.
 fn kill_during_copy(then: impl FnOnce(&Cluster, &dyn Fn()) + Send + 'static) {
     world(|world| {
