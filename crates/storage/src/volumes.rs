@@ -13,7 +13,7 @@ mod plugin;
 mod provision;
 mod shares;
 
-pub use databases::server_directory;
+pub use databases::{database_in_container, server_directory};
 pub use dirs::VolumeDirs;
 pub(crate) use ledger::FormerMark;
 pub use ledger::{Ledger, VolumeUse};

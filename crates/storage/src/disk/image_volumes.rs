@@ -1,7 +1,6 @@
-//! Finds what a task has written into the directories that its image declares with `VOLUME`, and a database that it has written elsewhere.
+//! Finds what a task has written into the directories that its image declares with `VOLUME`.
 
 use super::{MIB, Space, measure::walk};
-use crate::volumes::databases::server_directory_within;
 use std::{
     collections::BTreeMap,
     io,
@@ -13,8 +12,6 @@ use std::{
 /// How much is copied into a named volume. The copy is part of the task's start, which has a time limit.
 const MAX_COPIED_BYTES: u64 = 1024 * MIB;
 const MAX_COPIED_ENTRIES: u64 = 50_000;
-/// Debian's PostgreSQL is in `/var/lib/postgresql/17/main`.
-const MAX_SERVER_DEPTH: usize = 6;
 
 /// The size of a volume's own files. It is counted only a little beyond what can be copied.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,17 +63,4 @@ pub fn written(scratch: &Path) -> Result<BTreeMap<String, Written>, String> {
     }
     found.retain(|_, written| written.bytes > 0);
     Ok(found)
-}
-
-/// The directory of a database server that the task has made outside its mounts and its image's volumes, as after a mistyped mount path.
-///
-/// # Errors
-/// If the disk cannot be read.
-pub fn database_in_container(scratch: &Path) -> Result<Option<String>, String> {
-    let Some(changes) = floe_runtime::changed_files(scratch).map_err(|error| floe_errors::chain(&error))? else { return Ok(None) };
-    let root = PathBuf::from(format!("/proc/self/fd/{}", changes.as_raw_fd()));
-    let found = server_directory_within(&root, MAX_SERVER_DEPTH).map_err(|error| format!("search the container's files: {error}"))?;
-    let Some(path) = found.and_then(|found| Some(Path::new("/").join(found.strip_prefix(&root).ok()?))) else { return Ok(None) };
-    let volumes = floe_runtime::image_volume_dirs(scratch).map_err(|error| floe_errors::chain(&error))?;
-    Ok(volumes.iter().all(|(volume, _)| !path.starts_with(volume)).then(|| path.display().to_string()))
 }

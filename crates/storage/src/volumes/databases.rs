@@ -18,6 +18,8 @@ use std::{
 
 /// How deep a server's directory is looked for. The official PostgreSQL has it in `18/docker`, and a Compose project adds two levels.
 const MAX_SERVER_DEPTH: usize = 4;
+/// The same among a container's own files. Debian's PostgreSQL is in `/var/lib/postgresql/17/main`.
+const MAX_CONTAINER_DEPTH: usize = 6;
 /// How many entries of each directory are read for that, and how many directories. The search precedes the start of a task.
 const MAX_SEARCHED_ENTRIES: usize = 512;
 const MAX_SEARCHED_DIRECTORIES: usize = 256;
@@ -68,7 +70,20 @@ pub fn server_directory(root: &Path) -> io::Result<Option<PathBuf>> {
     server_directory_within(root, MAX_SERVER_DEPTH)
 }
 
-pub(crate) fn server_directory_within(root: &Path, max_depth: usize) -> io::Result<Option<PathBuf>> {
+/// The directory of a database server that the task has made outside its mounts and its image's volumes, as after a mistyped mount path.
+///
+/// # Errors
+/// If the disk cannot be read.
+pub fn database_in_container(scratch: &Path) -> Result<Option<String>, String> {
+    let Some(changes) = floe_runtime::changed_files(scratch).map_err(|error| floe_errors::chain(&error))? else { return Ok(None) };
+    let root = PathBuf::from(format!("/proc/self/fd/{}", changes.as_raw_fd()));
+    let found = server_directory_within(&root, MAX_CONTAINER_DEPTH).map_err(|error| format!("search the container's files: {error}"))?;
+    let Some(path) = found.and_then(|found| Some(Path::new("/").join(found.strip_prefix(&root).ok()?))) else { return Ok(None) };
+    let volumes = floe_runtime::image_volume_dirs(scratch).map_err(|error| floe_errors::chain(&error))?;
+    Ok(volumes.iter().all(|(volume, _)| !path.starts_with(volume)).then(|| path.display().to_string()))
+}
+
+fn server_directory_within(root: &Path, max_depth: usize) -> io::Result<Option<PathBuf>> {
     let mut pending = VecDeque::from_iter(root.is_dir().then(|| (root.to_owned(), 0)));
     for _ in 0..MAX_SEARCHED_DIRECTORIES {
         let Some((directory, depth)) = pending.pop_front() else { break };

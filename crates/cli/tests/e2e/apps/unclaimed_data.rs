@@ -132,8 +132,8 @@ fn a_database_in_the_containers_own_files_fails_its_release_and_refuses_the_next
         let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
         let deploy = |path: &str, flags: &str| {
             let script = "mkdir -p /data/pg/pg_wal; echo 17 >/data/pg/PG_VERSION; sleep 1000";
-            let app = format!(r#"name = "wiki"; image = "{image}"; workers.db = "{script}"; volumes.data = "{path}";"#);
-            let more = r#"job.db.update.min_healthy_time = "5s"; job.db.group.db.task.db.user = "root";"#;
+            let app = format!(r#"name = "wiki"; image = "{image}"; workers.pg = "{script}"; volumes.data = "{path}";"#);
+            let more = r#"job.pg.update.min_healthy_time = "5s"; job.pg.group.pg.task.pg.user = "root";"#;
             let file = world.file("wiki.nix", format!("{{ app = {{ {app} }}; {more} }}"));
             cluster.sh(&wiki, &format!("floe deploy {flags} {} >&2", file.display()))
         };
@@ -153,7 +153,7 @@ fn a_worker_leaves_the_volume_of_a_new_database_without_a_flag() {
         let deploy = |line: &str| {
             let server = "sleep 2; mkdir -p /data/pg/pg_wal; cd /data/pg; echo 17 >PG_VERSION; sleep 1000";
             let app =
-                format!(r#"name = "wiki"; image = "{image}"; workers = {{ db = "{server}"; w = "sleep 1000"; }}; volumes.data = "/data";"#);
+                format!(r#"name = "wiki"; image = "{image}"; workers = {{ pg = "{server}"; w = "sleep 1000"; }}; volumes.data = "/data";"#);
             let file = world.file("wiki.nix", format!("{{ app = {{ {app} }}; {line} }}"));
             cluster.sh(&wiki, &format!("floe deploy {} >&2", file.display()))
         };

@@ -11,7 +11,7 @@ use floe_model::{
 };
 use floe_node::{paths::NodePaths, task_names};
 use floe_runtime::TaskSpec;
-use floe_storage::disk::image_volumes::{database_in_container, written};
+use floe_storage::{disk::image_volumes::written, volumes::database_in_container};
 use std::{collections::BTreeMap, fs, io, os::unix::fs::symlink};
 
 /// The named volume at each path.

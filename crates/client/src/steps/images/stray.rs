@@ -7,7 +7,7 @@ use crate::{
 };
 use floe_errors::Backoff;
 use floe_model::{Allocation, disconnect::group_of, phrase::Phrase, validate::runs_images};
-use floe_storage::disk::image_volumes::{database_in_container, written};
+use floe_storage::{disk::image_volumes::written, volumes::database_in_container};
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
