@@ -174,6 +174,27 @@ fn bad_input_is_named_and_changes_nothing() {
 }
 
 #[test]
+fn what_another_server_is_writing_is_not_refused() {
+    world(|world| {
+        let flake = Flake::start(world);
+        let script = r#""$0" namespace apply -description half shop; echo written; sleep 3; "$0" namespace delete shop"#;
+        let other = crate::command::Running::start(world.command(&[
+            "var",
+            "lock",
+            "-shell=false",
+            "floe/declared-objects-lock",
+            "sh",
+            "-ec",
+            script,
+            crate::command::FLOE,
+        ]));
+        other.wait_for("written");
+        flake.run(&json!({ "namespaces": { "shop": {} } }), &[]).ok();
+        assert_eq!(flake.names("/v1/namespaces", "Description").last().unwrap(), "");
+    });
+}
+
+#[test]
 fn a_changed_file_rolls_its_job_and_nothing_else_replaces_a_value() {
     world(|world| {
         let flake = Flake::start(world);

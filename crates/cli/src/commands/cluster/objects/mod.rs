@@ -164,10 +164,11 @@ impl Objects {
     /// Creates and updates the declared objects.
     pub(super) async fn write(&self, is_forced: bool) -> anyhow::Result<()> {
         let (plan, ownership) = self.plan(is_forced).await?;
-        ensure_none_refused(self.differences(&plan, &ownership).await?)?;
+        // Only the lock's holder may refuse: a volume that another server is creating has no owner yet, and looks hand-made.
+        let may_refuse = self.differences(&plan, &ownership).await?.iter().any(|difference| difference.outcome.is_error());
         let kept = plan.iter().filter(|planned| planned.step.keeps()).filter_map(|planned| planned.difference(&ownership));
         kept.for_each(|difference| difference.print());
-        if plan.iter().all(|planned| !planned.step.writes()) {
+        if !may_refuse && plan.iter().all(|planned| !planned.step.writes()) {
             return Ok(());
         }
         while_holding(&self.client, LOCK_PATH, async {
