@@ -75,6 +75,13 @@ in
         );
         services.floe.jobTexts = files.texts cfg.jobs;
 
+        # After a rollback to 0.5.0, its own unit has submitted the host's jobs, and has left the marker as it was.
+        system.activationScripts.floe-cluster-jobs = ''
+          if [ -e /run/current-system/etc/systemd/system/floe-jobs.service ]; then
+            rm -f /run/floe-cluster-jobs/host
+          fi
+        '';
+
         systemd.services.floe-cluster-jobs = {
           description = "floe's declared jobs";
           # The agent pulls this unit in, never the reverse: with Wants=, Requires= or Requisite=, each retry would cancel `systemctl stop floe`.

@@ -133,6 +133,7 @@ in
     nixpkgs.config = option types.raw { };
     system.stateVersion = mkOption { type = types.str; };
     system.build.hetznerImage = mkOption { type = types.raw; };
+    system.activationScripts = option (types.attrsOf types.str) { };
     system.preSwitchChecks = option (types.attrsOf types.str) { };
     system.extraDependencies = option (types.listOf types.package) [ ];
     documentation.enable = option types.bool true;
