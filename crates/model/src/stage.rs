@@ -210,7 +210,8 @@ mod tests {
         let accepts = |one, two| check_distinct([one, two]).is_ok();
         assert!(!accepts(("a", &volume), ("b", &volume)) && !accepts(("a", &service), ("b", &service)));
         assert!(accepts(("", &volume), ("default", &volume)) && accepts(("a", &volume), ("b", &service)));
-        assert!(accepts(("a", &own), ("b", &own)));
+        let other = Job { id: "blog".into(), name: "blog".to_owned(), ..own.clone() };
+        assert!(accepts(("a", &own), ("b", &other)) && !accepts(("a", &own), ("b", &own)));
     }
 
     #[test]
