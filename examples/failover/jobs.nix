@@ -1,5 +1,5 @@
 # PostgreSQL on three nodes, from the official image. See docs/reference/failover.md.
-#   floe var put -namespace shop nomad/apps/shop DB_PASSWORD=...
+#   floe var set nomad/apps/shop DB_PASSWORD=-
 #   floe deploy
 {
   app = "shop";

@@ -29,6 +29,7 @@ async fn a_variable_is_written_read_listed_and_removed() {
 
     world.put("/v1/var/app/cache", &items(&[("k", "v")])).await.ok();
     world.put("/v1/var/other", &items(&[("k", "v")])).await.ok();
+    world.put("/v1/namespace", &json!({"Name": "far"})).await.ok();
     world.put("/v1/var/app/far?namespace=far", &items(&[("k", "v")])).await.ok();
     assert_eq!(world.get("/v1/vars").await.column("Path"), ["app/cache", "app/db", "other"]);
     assert_eq!(world.get("/v1/vars?prefix=app%2F").await.column("Path"), ["app/cache", "app/db"]);
@@ -100,6 +101,8 @@ async fn invalid_variables_are_rejected_with_a_reason() {
     }
     let other = json!({"Items": {"k": "v"}, "Namespace": "b"});
     world.put("/v1/var/a?namespace=c", &other).await.fails_with(400, "does not match the request");
+    world.put("/v1/var/a", &other).await.fails_with(400, "namespace \"b\" does not exist");
+    world.put("/v1/namespace", &json!({"Name": "b"})).await.ok();
     assert_eq!(world.put("/v1/var/a", &other).await.ok()["Namespace"], "b");
     world.stop().await;
 }
