@@ -141,7 +141,7 @@ mod slow {
             world.file("app/jobs.nix", LOCKING.replace("@APP@", &registry.name("app:v1")));
             project.floe("deploy").ok();
             let failed = project.floe("deploy -var revision=2");
-            assert_eq!(failed.code, Some(1), "{failed:#?}");
+            assert_eq!(failed.code, Some(2), "{failed:#?}");
             assert_contains(&(failed.stdout + &failed.stderr), &["volume \"data\"", "web.exclusive = true"]);
             project.floe("deploy -var revision=2 -var exclusive=true").ok();
             project.floe("job scale -namespace git web 2").fails(1, &["max"]);
