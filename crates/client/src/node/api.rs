@@ -64,6 +64,7 @@ impl NodeApi for Client {
             let Some(entry) = entry else { return Err(ActError::UnknownAlloc(request.alloc)) };
             let sources = Sources { host: &components.host, link: &components.link, values: &components.values };
             check_restart(sources, &entry, &request).await?;
+            crate::steps::check_database_restart(components.host.clone(), entry.alloc.clone(), request.clone()).await?;
             entry.runner.restart_or_signal(request).await
         })
     }

@@ -6,7 +6,7 @@ pub(super) mod engine_mounts;
 pub(crate) mod kept;
 mod mounts;
 pub(super) mod pushed;
-mod stray;
+pub(crate) mod stray;
 
 use super::step::{Cleanup, Hook, Launch, Step, TaskHook};
 use crate::{

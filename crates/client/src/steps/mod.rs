@@ -37,7 +37,7 @@ mod volume_access;
 mod volume_data;
 mod volume_files;
 
-pub(crate) use images::{inspect_image, kept as image_files, remove_scratch};
+pub(crate) use images::{inspect_image, kept as image_files, remove_scratch, stray::check_restart as check_database_restart};
 pub(crate) use network_volumes::unmount_orphaned_shares;
 pub(crate) use step::{Cleanup, Launch, Preparation, Restoration, Step};
 

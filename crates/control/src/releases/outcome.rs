@@ -141,12 +141,13 @@ impl Submitted<'_> {
             let refusal = floe_scheduler::volumes::late_refusal(self.state, self.job, self.release_index)?;
             Some(format!("{refusal}. Both have run, so a new database may be damaged: check it, or start it on an empty volume"))
         };
-        // Its checks pass, and its empty volume is backed up.
-        let misplaced_database = || {
-            let mut new = self.allocs().filter(|alloc| alloc.create_index > self.own.submit_index);
-            new.find_map(|alloc| floe_model::image_files::reported(alloc, Phrase::DatabaseInContainer))
-        };
-        if let Some(reason) = active.and_then(|_| two_writers().or_else(misplaced_database).or_else(|| self.crash_loop())) {
+        // Its checks pass, and its empty volume is backed up. A repeated deploy of the same file must fail too.
+        let mut current = self.allocs().filter(|alloc| !alloc.is_terminal() && alloc.job_version() == self.job.version);
+        let misplaced = current.find_map(|alloc| floe_model::image_files::reported(alloc, Phrase::DatabaseInContainer));
+        if let Some(reason) = misplaced.clone().filter(|_| active.is_none()) {
+            return (Failed, reason);
+        }
+        if let Some(reason) = active.and_then(|_| two_writers().or(misplaced).or_else(|| self.crash_loop())) {
             // A job's first deployment goes on trying: there is no earlier version to protect, and the cause may pass.
             if self.state.job_versions(&key).iter().any(|version| version.stable) {
                 steps.push(ReleaseStep::FailDeployment(self.own.id.clone(), format!("Failed because {reason}")));

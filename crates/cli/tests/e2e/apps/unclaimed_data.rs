@@ -138,6 +138,8 @@ fn a_database_in_the_containers_own_files_fails_its_release_and_refuses_the_next
             cluster.sh(&wiki, &format!("floe deploy {flags} {} >&2", file.display()))
         };
         deploy("/date", "").fails(2, &["its database is on no volume", "mount one at /data/pg"]);
+        deploy("/date", "").fails(2, &["its database is on no volume"]);
+        cluster.sh(&wiki, "floe job restart -namespace wiki pg >&2").fails(1, &["would lose the database in /data/pg"]);
         let is_open = |all: &serde_json::Value| all.to_string().contains("has a database outside its volumes").then_some(());
         cluster.agent.api().wait("the problem opens", "/v1/problems?namespace=wiki", is_open);
         deploy("/data", "-leave data").fails(1, &["the container's directory /data/pg", "dump it", "-leave /data/pg"]);

@@ -5,6 +5,7 @@ use crate::{
     events::{Event, send},
     host::Host,
 };
+use floe_api::node::{ActError, ActRequest, TaskAction};
 use floe_errors::Backoff;
 use floe_model::{Allocation, disconnect::group_of, phrase::Phrase, validate::runs_images};
 use floe_storage::{disk::image_volumes::written, volumes::database_in_container};
@@ -48,4 +49,22 @@ fn search(host: &Host, alloc: &Allocation, task: &str) -> Result<ControlFlow<Opt
         Some((path, _)) => ControlFlow::Break(Some(format!("{} at {path:.200}, where it has written files", Phrase::VolumeBypassed))),
         None => ControlFlow::Continue(()),
     })
+}
+
+/// Refuses a restart that would discard a database which was meant for a volume.
+pub(crate) async fn check_restart(host: Arc<Host>, alloc: Arc<Allocation>, request: ActRequest) -> Result<(), ActError> {
+    if matches!(request.action, TaskAction::Signal(_)) || !kept::has_volumes(&alloc) {
+        return Ok(());
+    }
+    let check = move || {
+        for task in floe_node::task_names(&alloc).into_iter().filter(|task| request.task.as_ref().is_none_or(|name| name == task)) {
+            if let Some(path) = database_in_container(&scratch_dir(&host.paths, &alloc.id, &task))? {
+                return Err(format!(
+                    "task {task:?} would lose the database in {path:.200}, which is on no volume; floe alloc stop gives it up"
+                ));
+            }
+        }
+        Ok(())
+    };
+    floe_node::spawn_blocking(check).await.map_err(|error| error.to_string()).flatten().map_err(ActError::NotRunning)
 }
