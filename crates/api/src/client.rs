@@ -501,8 +501,8 @@ impl ApiClient {
     ///
     /// # Errors
     /// As [`ApiClient::get`].
-    pub async fn stop_allocation(&self, id: &str, no_shutdown_delay: bool) -> Result<AllocStopResponse, ApiError> {
-        let path = format!("/v1/allocation/{}/stop?no_shutdown_delay={no_shutdown_delay}", escape(id));
+    pub async fn stop_allocation(&self, id: &str, no_shutdown_delay: bool, keep_files: bool) -> Result<AllocStopResponse, ApiError> {
+        let path = format!("/v1/allocation/{}/stop?no_shutdown_delay={no_shutdown_delay}&keep_files={keep_files}", escape(id));
         Ok(self.put_idempotent(&path, &serde_json::json!({})).await?.value)
     }
 

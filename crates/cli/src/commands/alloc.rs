@@ -158,7 +158,7 @@ fn scores(alloc: &Allocation) -> View {
 
 pub(super) async fn stop(client: &ApiClient, args: &AllocStopArgs) -> anyhow::Result<ExitCode> {
     let alloc = resolve::alloc(client, &args.alloc).await?;
-    let response = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay).await?;
+    let response = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay, false).await?;
     let mut progress = Progress::new();
     progress.done(&format!(
         "allocation {} is stopping (evaluation {})",

@@ -39,6 +39,11 @@ pub(super) async fn read(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
 
 pub(super) async fn stop(ctx: &Ctx, id: String) -> Result<Reply, Failure> {
     let no_shutdown_delay = ctx.query.flag("no_shutdown_delay").map_err(Failure::bad)?;
+    if ctx.query.flag("keep_files").map_err(Failure::bad)? {
+        let state = ctx.server()?.view();
+        let ending = Vec::from_iter(state.alloc(&id.clone().into()).map(|alloc| &**alloc));
+        super::image_files::check_replacement(ctx, &state, ending, &[], "a new allocation would lose files").await?;
+    }
     let command = if ctx.query.flag("reschedule").map_err(Failure::bad)? {
         Command::Rollout(Box::new(RolloutChange::RescheduleAlloc { id: id.into(), no_shutdown_delay }))
     } else {

@@ -16,8 +16,9 @@ routes! {
         () => Vec<model::ServiceRegistration>, [list], services::of_alloc(id).await;
 
     /// Stop an allocation and schedule a replacement. Parameters: `no_shutdown_delay`, `reschedule`.
+    /// With `keep_files`, it is refused if an app's task has files that would [end with it](apps.md#files-in-an-images-volume).
     StopAllocation(id): Put "/v1/allocation/{id}/stop", Alloc(Cap::AllocLifecycle), Server,
-        () => types::AllocStopResponse, [idempotent, query("no_shutdown_delay:bool reschedule:bool")], allocs::stop(id).await;
+        () => types::AllocStopResponse, [idempotent, query("no_shutdown_delay:bool reschedule:bool keep_files:bool")], allocs::stop(id).await;
 
     /// Restart tasks in place.
     RestartAllocation(id): Put "/v1/client/allocation/{id}/restart", Alloc(Cap::AllocLifecycle), Owner,

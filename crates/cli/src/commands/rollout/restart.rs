@@ -145,7 +145,7 @@ async fn restart(client: &ApiClient, alloc: &AllocationListStub, args: &RestartA
 
 /// Returns the replacement's ID once it runs.
 async fn reschedule(client: &ApiClient, alloc: &AllocationListStub, args: &RestartArgs) -> anyhow::Result<AllocId> {
-    let eval_id = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay).await?.eval_id;
+    let eval_id = client.stop_allocation(alloc.id.as_str(), args.no_shutdown_delay, true).await?.eval_id;
     let mut eval = client.evaluation(eval_id.as_str(), 0, QUERY_WAIT).await?;
     while !eval.value.is_terminal() {
         eval = client.evaluation(eval_id.as_str(), eval.index, QUERY_WAIT).await?;

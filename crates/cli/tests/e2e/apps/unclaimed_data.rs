@@ -117,7 +117,7 @@ fn the_files_in_an_images_volume_refuse_what_ends_their_task_outside_a_deploy() 
         let (set, advice) =
             ("floe var set -namespace wiki nomad/apps/wiki KEY=two", ["nothing was changed", "volumes.pages = \"/pages\";"]);
         sh(set).fails(1, &advice);
-        for line in ["node drain -enable -force -detach n1", "job scale edit 0", "app remove -yes wiki"] {
+        for line in ["node drain -enable -force -detach n1", "job scale edit 0", "job restart -reschedule edit", "app remove -yes wiki"] {
             sh(&format!("floe {line}")).fails(1, &advice);
         }
         assert_eq!(sh("floe exec -job edit cat /pages/rows").ok(), "one\n");
@@ -140,6 +140,7 @@ fn a_database_in_the_containers_own_files_fails_its_release_and_refuses_the_next
         deploy("/date", "").fails(2, &["its database is on no volume", "mount one at /data/pg"]);
         deploy("/date", "").fails(2, &["its database is on no volume"]);
         cluster.sh(&wiki, "floe job restart -namespace wiki pg >&2").fails(1, &["would lose the database in /data/pg"]);
+        cluster.sh(&wiki, "floe job restart -reschedule -namespace wiki pg >&2").fails(1, &["the container's directory /data/pg"]);
         let is_open = |all: &serde_json::Value| all.to_string().contains("has a database outside its volumes").then_some(());
         cluster.agent.api().wait("the problem opens", "/v1/problems?namespace=wiki", is_open);
         deploy("/data", "-leave data").fails(1, &["the container's directory /data/pg", "dump it", "-leave /data/pg"]);

@@ -60,7 +60,7 @@ pub(crate) async fn check_restart(host: Arc<Host>, alloc: Arc<Allocation>, reque
         for task in floe_node::task_names(&alloc).into_iter().filter(|task| request.task.as_ref().is_none_or(|name| name == task)) {
             if let Some(path) = database_in_container(&scratch_dir(&host.paths, &alloc.id, &task))? {
                 return Err(format!(
-                    "task {task:?} would lose the database in {path:.200}, which is on no volume; floe alloc stop gives it up"
+                    "task {task:?} would lose the database in {path:.200}, which is on no volume; dump it, and correct the mount"
                 ));
             }
         }
