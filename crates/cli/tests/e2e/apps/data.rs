@@ -41,7 +41,7 @@ fn an_app_that_gets_its_name_brings_its_data_along() {
 }
 
 #[test]
-fn a_compose_secret_that_turns_empty_is_named() {
+fn a_compose_secret_that_turns_empty_is_refused() {
     world(|world| {
         let cluster = Cluster::start(world, false);
         let shop = Project { extra: "environment: ['TOKEN=${TOKEN}', 'MODE=${MODE}']".to_owned(), ..Project::new("shop", true, true) };
@@ -49,7 +49,7 @@ fn a_compose_secret_that_turns_empty_is_named() {
         for (token, is_named) in [("other", false), ("", true)] {
             let plan = cluster.sh(&shop, &format!("export TOKEN={token} MODE=; floe deploy -dry-run"));
             let named = ["web: the secret TOKEN had a value", "secret MODE"].map(|text| plan.stderr.contains(text));
-            assert_eq!((plan.code, named), (Some(0), [is_named, false]), "{plan:#?}");
+            assert_eq!((plan.code, named), (Some(is_named.into()), [is_named, false]), "{plan:#?}");
         }
     });
 }
