@@ -309,7 +309,7 @@ impl TaskCheck<'_> {
             keys.extend(references_in(field).map(|reference| reference.key));
             String::new()
         };
-        for mut service in self.task.services.iter().chain(&self.group.services).filter(|_| !self.task.secrets.is_empty()).cloned() {
+        for mut service in self.task.services.iter().chain(&self.group.services).cloned() {
             service.interpolate(&mut scan);
             service.checks.iter_mut().for_each(|check| check.interpolate(&mut scan));
         }

@@ -32,9 +32,9 @@ pub(super) fn is_undoing_failure(state: &State, app: &App, old: &Mount, departur
     let releases: Vec<&Release> = state.releases_of(&app.namespace, &app.name).map(|release| &**release).collect();
     let successful = || releases.iter().filter(|release| release.status == ReleaseStatus::Successful && !release.is_removal());
 
-    // A worker that was refused as a database's second writer, in an app's first release. The server keeps the volume.
     if successful().next().is_none() && departure == Departure::Unmounted && app.data.iter().all(|used| used.first_release != 0) {
         return releases.iter().any(|release| release.number == 1)
+            && is_refused_writer(state, &JobKey::new(app.namespace.clone(), old.job.clone()))
             && after.iter().any(|new| new.has_volume_of(old) && new.path == old.path);
     }
     let Some(last_good) = successful().next().filter(|release| !release.is_expired) else { return false };
@@ -47,6 +47,12 @@ pub(super) fn is_undoing_failure(state: &State, app: &App, old: &Mount, departur
     let has_succeeded = successful().any(|release| release.specs().any(has_it) || (release.is_expired && release.number > first));
 
     is_return && came_with_failure && !has_succeeded && !(departure == Departure::Replaced && has_served(state, app, &releases, old))
+}
+
+/// Whether the job was refused as a database's second writer before it came up, as a worker is that has the server's image.
+fn is_refused_writer(state: &State, key: &JobKey) -> bool {
+    state.job(key).is_some_and(|job| floe_scheduler::volumes::late_refusal(state, job, 0).is_some())
+        && !state.allocs_of_job(key).any(|alloc| alloc.is_healthy())
 }
 
 /// Whether a job has come up on the volume, in a release or after its failure.

@@ -131,7 +131,8 @@ fn a_database_in_the_containers_own_files_fails_its_release_and_refuses_the_next
         let registry = Registry::start();
         let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
         let deploy = |path: &str, flags: &str| {
-            let script = "mkdir -p /data/pg/pg_wal; echo 17 >/data/pg/PG_VERSION; sleep 1000";
+            // The file in the image's VOLUME is reported first.
+            let script = "echo page >/pages/rows; sleep 1; mkdir -p /data/pg/pg_wal; echo 17 >/data/pg/PG_VERSION; sleep 1000";
             let app = format!(r#"name = "wiki"; image = "{image}"; workers.pg = "{script}"; volumes.data = "{path}";"#);
             let more = r#"job.pg.update.min_healthy_time = "5s"; job.pg.group.pg.task.pg.user = "root";"#;
             let file = world.file("wiki.nix", format!("{{ app = {{ {app} }}; {more} }}"));
@@ -144,7 +145,7 @@ fn a_database_in_the_containers_own_files_fails_its_release_and_refuses_the_next
         let is_open = |all: &serde_json::Value| all.to_string().contains("has a database outside its volumes").then_some(());
         cluster.agent.api().wait("the problem opens", "/v1/problems?namespace=wiki", is_open);
         deploy("/data", "-leave data").fails(1, &["the container's directory /data/pg", "dump it", "-leave /data/pg"]);
-        deploy("/data", "-leave data -leave /data/pg").ok();
+        deploy("/data", "-leave data -leave /data/pg -leave /pages").ok();
     });
 }
 
@@ -162,6 +163,23 @@ fn a_worker_leaves_the_volume_of_a_new_database_without_a_flag() {
         };
         deploy("").fails(2, &["config.mount = null"]);
         deploy(r#"job.w.group.w.task.w.config.mount = null; job.w.update.min_healthy_time = "200ms";"#).ok();
+    });
+}
+
+#[test]
+fn a_job_that_has_served_in_a_failed_first_release_keeps_its_volume() {
+    world(|world| {
+        let registry = Registry::start();
+        let (cluster, wiki, image) = (Cluster::start(world, false), Project::new("wiki", true, false), wiki_image(world, &registry));
+        let deploy = |line: &str| {
+            let workers = r#"workers = { a = "touch /data/upload; sleep 1000"; b = "sleep 1; false"; };"#;
+            let app = format!(r#"name = "wiki"; image = "{image}"; {workers} volumes.data = "/data";"#);
+            let tuning = r#"job.a.update.min_healthy_time = "200ms"; job.b.group.b.restart = { attempts = 5; delay = "1s"; };"#;
+            let file = world.file("wiki.nix", format!("{{ app = {{ {app} }}; {tuning} {line} }}"));
+            cluster.sh(&wiki, &format!("floe deploy {} >&2", file.display()))
+        };
+        assert_eq!(deploy("").code, Some(2));
+        deploy("job.a.group.a.task.a.config.mount = null;").fails(1, &["-leave data"]);
     });
 }
 

@@ -9,46 +9,57 @@ use floe_api::node::{ActError, ActRequest, TaskAction};
 use floe_errors::Backoff;
 use floe_model::{Allocation, disconnect::group_of, phrase::Phrase, validate::runs_images};
 use floe_storage::{disk::image_volumes::written, volumes::database_in_container};
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// A program with a mistyped path writes soon after its start.
 const SEARCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(600));
 
-/// Searches until it has something to report, or none can come.
+/// Searches until it has found a database, or none can come. Files in a `VOLUME` are reported once, and must not hide a later database.
 pub(super) async fn report(host: Arc<Host>, alloc: Arc<Allocation>, task: String, events: mpsc::Sender<Event>) {
     if !group_of(&alloc).and_then(|group| group.task(&task)).is_some_and(|task| runs_images(&task.driver)) {
         return;
     }
+    let mut has_reported_files = false;
     for attempt in 0.. {
         tokio::time::sleep(SEARCH_BACKOFF.after(attempt)).await;
         let (host, searched, name) = (host.clone(), alloc.clone(), task.clone());
-        let found = floe_node::spawn_blocking(move || search(&host, &searched, &name)).await;
-        match found.map_err(|error| error.to_string()).flatten() {
-            Ok(ControlFlow::Continue(())) => {}
-            Ok(ControlFlow::Break(None)) => return,
-            Ok(ControlFlow::Break(Some(message))) => return send(&events, Event::SetupMessage(format!("Task {task:?}: {message}"))).await,
+        let search = move || {
+            let files = if has_reported_files { None } else { files_report(&host, &searched, &name)? };
+            Ok::<_, String>((files, database_report(&host, &searched, &name)?))
+        };
+        match floe_node::spawn_blocking(search).await.map_err(|error| error.to_string()).flatten() {
+            Ok((files, database)) => {
+                has_reported_files |= files.is_some();
+                for message in files.iter().chain(&database) {
+                    send(&events, Event::SetupMessage(format!("Task {task:?}: {message}"))).await;
+                }
+                if database.is_some() || !kept::has_volumes(&alloc) {
+                    return;
+                }
+            }
             Err(error) => tracing::warn!(alloc = %alloc.id, task, error, "failed to search an image's volume"),
         }
     }
 }
 
-fn search(host: &Host, alloc: &Allocation, task: &str) -> Result<ControlFlow<Option<String>>, String> {
+fn files_report(host: &Host, alloc: &Allocation, task: &str) -> Result<Option<String>, String> {
     if let Some((path, volume)) = kept::recorded(&host.paths, &alloc.id, task)?.pop_first() {
-        return Ok(ControlFlow::Break(Some(format!("The image's VOLUME {path:.200} {}: {volume:?}", Phrase::ImageFilesKept))));
+        return Ok(Some(format!("The image's VOLUME {path:.200} {}: {volume:?}", Phrase::ImageFilesKept)));
     }
-    let scratch = scratch_dir(&host.paths, &alloc.id, task);
     if !kept::has_volumes(alloc) {
-        return Ok(ControlFlow::Break(None));
+        return Ok(None);
     }
-    if let Some(path) = database_in_container(&scratch)? {
-        let message = format!("{}, so a restart loses it: mount one at {path:.200}", Phrase::DatabaseInContainer);
-        return Ok(ControlFlow::Break(Some(message)));
+    let first = written(&scratch_dir(&host.paths, &alloc.id, task))?.pop_first();
+    Ok(first.map(|(path, _)| format!("{} at {path:.200}, where it has written files", Phrase::VolumeBypassed)))
+}
+
+fn database_report(host: &Host, alloc: &Allocation, task: &str) -> Result<Option<String>, String> {
+    if !kept::has_volumes(alloc) {
+        return Ok(None);
     }
-    Ok(match written(&scratch)?.pop_first() {
-        Some((path, _)) => ControlFlow::Break(Some(format!("{} at {path:.200}, where it has written files", Phrase::VolumeBypassed))),
-        None => ControlFlow::Continue(()),
-    })
+    let found = database_in_container(&scratch_dir(&host.paths, &alloc.id, task))?;
+    Ok(found.map(|path| format!("{}, so a restart loses it: mount one at {path:.200}", Phrase::DatabaseInContainer)))
 }
 
 /// Refuses a restart that would discard a database which was meant for a volume.
