@@ -179,7 +179,7 @@ fn a_job_that_has_served_in_a_failed_first_release_keeps_its_volume() {
             cluster.sh(&wiki, &format!("floe deploy {} >&2", file.display()))
         };
         assert_eq!(deploy("").code, Some(2));
-        deploy("job.a.group.a.task.a.config.mount = null;").fails(1, &["-leave data"]);
+        deploy("job.a.group.a = { backup = null; task.a.config.mount = null; };").fails(1, &["-leave data"]);
     });
 }
 
