@@ -260,7 +260,7 @@ in
           && !hasHostNetworks
           && !(cfg.configuration.client ? bind_wildcard_default_host_network)
         )
-        "services.floe.client.bindWildcardDefaultHostNetwork: is not set, so mapped ports listen on all addresses, public ones included, regardless of the firewall. Set it to false to bind them to the advertised address, or to true to keep this behaviour (in an inventory: cluster.bindWildcardDefaultHostNetwork)"
+        "services.floe.client.bindWildcardDefaultHostNetwork: is not set, so static mapped ports listen on all addresses, public ones included, regardless of the firewall. Set it to false to bind them to the advertised address, or to true to make dynamic ports and those of databases public too (in an inventory: cluster.bindWildcardDefaultHostNetwork)"
       ++
         lib.optional (server.enable && expect > 1 && lib.mod expect 2 == 0)
           "services.floe.server.bootstrapExpect: ${toString expect} servers tolerate no more failures than ${toString (expect - 1)}; use an odd number"

@@ -8,7 +8,7 @@
 let
   inherit (lib) mkOption types;
   cfg = config.services.floe;
-  inherit (cfg.client) bridge cni;
+  inherit (cfg.client) cni;
   optional =
     type: description:
     mkOption {
@@ -47,7 +47,6 @@ in
   };
 
   config = lib.mkIf (cfg.enable && cfg.client.enable) {
-    boot.kernelModules = lib.mkIf (bridge.isolateNamespaces == true) [ "br_netfilter" ];
     systemd.services.floe.path = lib.mkIf (cni.networks != { }) [ pkgs.iptables ];
     environment.etc = lib.mkIf (cni.networks != { }) (
       builtins.listToAttrs (

@@ -61,6 +61,7 @@ in
     networking.networkmanager.unmanaged = map (name: "interface-name:${name}") ownInterfaces;
     # What a client's tasks need of the kernel; NixOS loads no module by itself once it has booted, where that is locked.
     boot.kernelModules = lib.mkIf cfg.client.enable [
+      "br_netfilter"
       "bridge"
       "nf_nat"
       "nf_tables"

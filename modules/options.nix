@@ -333,7 +333,8 @@ in
       bindWildcardDefaultHostNetwork = maybe types.bool false ''
         Whether mapped ports without a `host_network` listen on all of the host's addresses, public ones included, regardless of the NixOS firewall.
         If false, they listen only on {option}`services.floe.client.advertiseAddress`. Null means false if
-        {option}`services.floe.client.hostNetworks` is set, and otherwise true with an evaluation warning.
+        {option}`services.floe.client.hostNetworks` is set. Otherwise it means all addresses, with an evaluation warning, but dynamic ports and those of
+        databases then accept only the cluster and private networks.
       '';
       hostNetworks = mkOption {
         type = types.attrsOf (

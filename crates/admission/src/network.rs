@@ -5,6 +5,7 @@ use floe_model::{
     Job, Node, TaskGroup, container_network,
     host_network::{self, EXPOSED_ADDRESS, NETWORK_PROBLEMS},
     network::{NetworkMode, NetworkResource},
+    network_policy::is_private,
     service::ingress::{INGRESS_PORT, claimed_hostnames},
 };
 use floe_state::State;
@@ -22,10 +23,10 @@ pub(crate) fn warnings(job: &Job, cluster: &Cluster<'_>) -> Vec<String> {
     no_ingress.into_iter().chain(ingress_warnings).chain(broken_bridges(job, state)).chain(exposed_ports(job, state)).collect()
 }
 
-/// Warns if a port without a host network would be reachable on a public address of a node that could receive the job.
+/// Warns if a static port without a host network would be reachable on a public address of a node that could receive the job.
 fn exposed_ports(job: &Job, state: &State) -> Option<String> {
     let has_default_port = |group: &&TaskGroup| {
-        group.networks.iter().flat_map(NetworkResource::ports).any(|port| host_network::is_default(&port.host_network))
+        group.networks.iter().flat_map(NetworkResource::ports).any(|port| host_network::is_default(&port.host_network) && !is_private(port))
     };
     let mut groups = job.task_groups.iter().filter(has_default_port).peekable();
     groups.peek()?;

@@ -19,6 +19,23 @@ floe_model::wire! {
         "Warnings" warnings: Vec<String>,
         /// The volumes without a `backup` block, which are backed up once the upgrade is final. It has those that the token may list.
         "JoiningVolumes" joining_volumes: Vec<JoiningVolume>,
+        /// The connections that are refused once the upgrade is final. It has those of the namespaces whose jobs the token may read.
+        "RefusedConnections" refused_connections: Vec<RefusedConnection>,
+    }
+
+    /// A connection that a node has seen, or that a job's settings suggest.
+    #[non_exhaustive]
+    pub struct RefusedConnection {
+        /// The caller's namespace; empty for a public address outside the cluster.
+        "From" from: Namespace,
+        /// The namespace of the job that is called; empty if the destination is not a task's.
+        "Namespace" namespace: Namespace,
+        /// That job.
+        "JobID" job_id: floe_model::JobId,
+        /// Its service or port, or else the address.
+        "Destination" destination: String,
+        /// How to allow it.
+        "Remedy" remedy: String,
     }
 
     /// A volume that is backed up by default once the upgrade is final.

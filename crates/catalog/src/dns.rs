@@ -175,7 +175,7 @@ fn resolve(catalog: &Catalog, request: Request<'_>, question: &Query, response: 
     if question.query_class != DNSClass::IN {
         return Ok(ResponseCode::Refused);
     }
-    let to_consul = zone == Zone::Consul && request.has_consul;
+    let to_consul = may_fall_back(catalog, zone, request.namespace) && request.has_consul;
     let exists = match lookup {
         Lookup::Address(address) => {
             response.answers.extend(address_record(&question.name, address).filter(|record| matches_question(question, record)));
@@ -270,7 +270,13 @@ fn has_subdomains(catalog: &Catalog, zone: Zone, service: &ServiceName<'_>, all:
     }
 }
 
-/// The service's instances in the addressed namespace. Consul has one namespace for all jobs, so its names fall back to the default one.
+/// Consul has one namespace for all jobs, so its names fall back to the default one, and to a real Consul. From a stage whose own service
+/// is stopped, both would lead to production's.
+fn may_fall_back(catalog: &Catalog, zone: Zone, caller_namespace: &Namespace) -> bool {
+    zone == Zone::Consul && !catalog.policy().confines(caller_namespace)
+}
+
+/// The service's instances in the addressed namespace.
 fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, caller_namespace: &Namespace) -> Vec<&'a Instance> {
     let in_namespace = |namespace: &Namespace| {
         let all = catalog.instances(service.name, namespace);
@@ -278,7 +284,7 @@ fn instances<'a>(catalog: &'a Catalog, zone: Zone, service: &ServiceName<'_>, ca
     };
     match service.namespace {
         Some(label) => catalog.namespace_named(service.name, label).map(in_namespace).unwrap_or_default(),
-        None if zone == Zone::Consul && catalog.instances(service.name, caller_namespace).next().is_none() => {
+        None if may_fall_back(catalog, zone, caller_namespace) && catalog.instances(service.name, caller_namespace).next().is_none() => {
             in_namespace(&DEFAULT_NAMESPACE.into())
         }
         None => in_namespace(caller_namespace),

@@ -5,6 +5,7 @@
 //! | `table` | [`Catalog`], which the servers' feed updates one instance at a time |
 //! | `address` | service address allocation |
 //! | [`caddy`] | proxy configuration for an ingress node |
+//! | [`filter`] | the packet filter that follows from the network policy |
 //! | [`ingress`] | ingress routes and their backend instances |
 //! | `name` | DNS name parsing |
 //! | [`peers`] | reachability of the other nodes from this one |
@@ -14,6 +15,7 @@
 mod address;
 pub mod caddy;
 pub mod dns;
+pub mod filter;
 pub mod ingress;
 mod name;
 pub mod peers;

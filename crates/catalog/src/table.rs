@@ -4,6 +4,7 @@ use crate::AddressRange;
 use floe_model::{
     Namespace, ServiceRegistration,
     container::compose::{PEER_SERVICE_PREFIX, PeerName},
+    network_policy::Policy,
     service::feed::{CatalogFrame, CatalogVersion, Instance, InstanceKey},
 };
 use imbl::OrdMap;
@@ -56,6 +57,7 @@ pub struct Catalog {
     namespaces: Counts,
     /// The agents that DNS lists. They belong to no namespace and get no service address.
     pub(crate) agents: Arc<Vec<Instance>>,
+    policy: Policy,
     version: Option<CatalogVersion>,
 }
 
@@ -68,6 +70,11 @@ impl Catalog {
     /// `None` until the first update.
     pub fn version(&self) -> Option<CatalogVersion> {
         self.version
+    }
+
+    /// Who may connect to whom.
+    pub fn policy(&self) -> &Policy {
+        &self.policy
     }
 
     /// Applies the frames of one complete update. Returns the service addresses whose instances may have changed.
@@ -85,6 +92,9 @@ impl Catalog {
             self.version = frame.version;
             if let Some(agents) = frame.agents {
                 self.agents = Arc::new(agents);
+            }
+            if let Some(update) = frame.policy {
+                self.policy.apply(*update);
             }
         }
         touched.into_iter().filter_map(|key| self.reindex(key)).collect()
@@ -104,7 +114,9 @@ impl Catalog {
         let agents = (!self.agents.is_empty()).then(|| self.agents.to_vec());
         let first = CatalogFrame { reset: true, agents, ..CatalogFrame::default() };
         let last = CatalogFrame { version: self.version, ..CatalogFrame::default() };
-        [first].into_iter().chain(chunks).chain([last]).collect()
+        let policy = self.policy.updates_since(None).into_iter();
+        let policy = policy.map(|update| CatalogFrame { policy: Some(Box::new(update)), ..CatalogFrame::default() });
+        [first].into_iter().chain(chunks).chain(policy).chain([last]).collect()
     }
 
     /// The instances of a service, whatever their status. `name` is in lower case.

@@ -101,7 +101,10 @@ impl HostNetworks {
             return;
         };
         if node.attributes.insert(EXPOSED_ADDRESS.to_owned(), address.clone()).is_none() {
-            tracing::warn!("the ports of allocations answer on the public address {address}: {}", host_network::private_ports_advice(node));
+            tracing::warn!(
+                "the static ports of allocations answer on the public address {address}: {}",
+                host_network::private_ports_advice(node)
+            );
         }
     }
 

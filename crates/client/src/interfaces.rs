@@ -32,6 +32,12 @@ pub(crate) fn all_addresses() -> Vec<Address> {
     [ipv4_addresses(), ipv6_addresses()].concat()
 }
 
+/// The addresses at which other machines may reach the node, with spaces between them.
+pub(crate) fn reachable_addresses(bridge: &str) -> String {
+    let is_reachable = |own: &Address| own.device != bridge && own.ip.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback());
+    all_addresses().into_iter().filter(is_reachable).map(|own| own.ip).collect::<Vec<_>>().join(" ")
+}
+
 fn choose(all: &[Address], default: Option<&str>, configured: Option<IpAddr>, bridge: &str) -> Address {
     let found = match configured {
         Some(ip) => all.iter().find(|a| a.ip == ip.to_string()).cloned(),

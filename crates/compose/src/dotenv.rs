@@ -5,6 +5,7 @@ use crate::{
     budget::{Budget, ENTRY_BYTES},
     node::Text,
     secret,
+    stages::Assignment,
 };
 use compose_lens::{
     diagnostic::Severity,
@@ -90,6 +91,8 @@ impl Environment {
             if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "_.-[]".contains(c)) {
                 return Err(Error::new(place, "expected NAME=VALUE"));
             }
+            // A value that is made of others has their secrets, which are recorded where they are set.
+            let mut is_own = value.is_some();
             match value {
                 None => self.inherit(name, outer, &out.budget, &place)?,
                 Some(value) if is_raw => self.set(name, Text::plain(value)),
@@ -100,9 +103,12 @@ impl Environment {
                         // The library's message has the variable's name, which may be the rest of a password after its `$`.
                         out.note(&place, "it refers to a variable that is not set; to keep a $, put the value in single quotes");
                     }
+                    is_own = !text.is_secret;
                     self.set(name, text);
                 }
             }
+            let secret = self.0.get(name).filter(|text| is_own && text.is_secret).map(|text| text.value.clone());
+            out.assignments.push(Assignment { file: source.name.clone(), name: name.to_owned(), secret });
         }
         Ok(())
     }

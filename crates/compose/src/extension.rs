@@ -13,13 +13,14 @@ use floe_model::backup_policy::{Database, MANUAL_SCHEDULE};
 use std::collections::BTreeMap;
 
 pub(crate) const KEY: &str = "x-floe";
-pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth, backup, build_inputs, failover or skip";
+pub(crate) const SERVICE_KEYS: &str = "hostnames, port, paths, allow, basic_auth, allow_from, backup, build_inputs, failover or skip";
 
 #[derive(Default)]
 pub(crate) struct Extension {
     pub(crate) node: Option<String>,
     /// Whether the services that need nothing of the project's node run on any.
     pub(crate) spread: bool,
+    pub(crate) stages: crate::InStages,
     /// The host network of the ports that name no address.
     pub(crate) host_network: Option<String>,
     /// The default of the services' `backup`.
@@ -38,6 +39,7 @@ impl Extension {
         let mut extension = Self {
             node: fields.string("node")?,
             spread: fields.flag("spread")?,
+            stages: crate::InStages::parse(fields.map("stages")?)?,
             host_network: fields.string("host_network")?,
             backup: fields.take("backup"),
             exclude,
@@ -48,7 +50,7 @@ impl Extension {
             extension.middlewares.insert(name.to_ascii_lowercase(), Rules::take(&mut fields)?);
             fields.finish("allow or basic_auth")?;
         }
-        fields.finish("app, node, spread, host_network, backup, exclude or middlewares").map(|()| extension)
+        fields.finish("app, node, spread, stages, host_network, backup, exclude or middlewares").map(|()| extension)
     }
 }
 

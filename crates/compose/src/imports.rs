@@ -50,7 +50,7 @@ pub(crate) fn require_text(files: &dyn Files, name: &str, place: &str) -> Result
 
 /// Reads an env file with the stage's overrides. Either one is enough.
 pub(crate) fn read_env(files: &dyn Files, stage: Option<&str>, name: &str, place: &str) -> Result<Option<Source>, Error> {
-    let overrides = stage.map_or(Ok(None), |stage| read_text(files, &format!("{name}.{stage}"), place))?;
+    let overrides = crate::stage_files(name, stage).find_map(|own| read_text(files, &own, place).transpose()).transpose()?;
     Ok(match read_text(files, name, place)? {
         Some(source) => Some(Source { overrides: overrides.map(Box::new), ..source }),
         None => overrides,

@@ -23,6 +23,7 @@ mod project;
 mod routes;
 mod secret;
 mod service;
+mod stages;
 mod yaml;
 
 pub use budget::{MAX_PROJECT_BYTES, MAX_SERVICES};
@@ -34,6 +35,7 @@ use floe_model::{StringMap, container::image_details::ImageDetails};
 pub use options::Options;
 pub use project::{Loaded, convert, load, variable};
 pub use service::{MAX_KILL_TIMEOUT, template_name};
+pub use stages::{InStages, stage_files};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest file that conversion reads.
@@ -53,7 +55,7 @@ pub struct Input<'a> {
     pub directory: &'a str,
     /// A project name that overrides all others.
     pub name: Option<&'a str>,
-    /// The stage, for which `FILE.STAGE` overrides an env file and replaces a secret's file.
+    /// The stage, for which `FILE.STAGE` or `FILE.stages` overrides an env file and replaces a secret's file.
     pub stage: Option<&'a str>,
     /// The enabled profiles.
     pub profiles: &'a [String],
@@ -144,6 +146,10 @@ pub struct Conversion {
     pub disabled: Vec<String>,
     options: Options,
     budget: budget::Budget,
+    /// What the env files have set so far.
+    assignments: Vec<stages::Assignment>,
+    /// The keys of `x-floe.stages`.
+    pub stages: InStages,
     /// The variables that the jobs read.
     pub variables: Vec<Variable>,
     /// The images that must be built and pushed, each after its bases.

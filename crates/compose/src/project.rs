@@ -24,11 +24,16 @@ pub(crate) struct Project<'a> {
     pub(crate) environment: Environment,
     pub(crate) extension: Extension,
     pub(crate) volumes: BTreeMap<String, Origin>,
-    /// The names of the declared networks, which other projects can join.
-    networks: BTreeMap<String, String>,
+    /// The declared networks, which other projects can join.
+    networks: BTreeMap<String, Network>,
     pub(crate) secrets: BTreeMap<String, Content>,
     pub(crate) configs: BTreeMap<String, Content>,
     pub(crate) services: BTreeMap<String, Outline>,
+}
+
+struct Network {
+    name: String,
+    is_internal: bool,
 }
 
 /// The `driver_opts` of an NFS or CIFS volume.
@@ -54,6 +59,7 @@ pub struct Loaded {
     name: String,
     skipped: Vec<Note>,
     notes: Vec<Note>,
+    assignments: Vec<crate::stages::Assignment>,
 }
 
 /// Reads a project, which depends neither on its node nor on the facts. The result serves either a release or all kinds of job files.
@@ -70,7 +76,7 @@ pub fn load(input: &Input<'_>) -> Result<Loaded, Error> {
         )
     };
     let root = document::load(input, &mut environment, name, &mut out)?.fields()?;
-    Ok(Loaded { root, environment, name: out.project, skipped: out.skipped, notes: out.notes })
+    Ok(Loaded { root, environment, name: out.project, skipped: out.skipped, notes: out.notes, assignments: out.assignments })
 }
 
 /// Converts a Compose project.
@@ -78,8 +84,8 @@ pub fn load(input: &Input<'_>) -> Result<Loaded, Error> {
 /// # Errors
 /// If the project is not valid.
 pub fn convert(input: &Input<'_>, loaded: &Loaded) -> Result<Conversion, Error> {
-    let Loaded { root, environment, name, skipped, notes } = loaded.clone();
-    let mut out = Conversion { options: input.options, project: name, skipped, notes, ..Conversion::default() };
+    let Loaded { root, environment, name, skipped, notes, assignments } = loaded.clone();
+    let mut out = Conversion { options: input.options, project: name, skipped, notes, assignments, ..Conversion::default() };
     match convert_document(input, root, environment, &mut out) {
         // An unset variable is the cause of whatever is wrong with its key.
         Err(error) => Err(out
@@ -87,7 +93,10 @@ pub fn convert(input: &Input<'_>, loaded: &Loaded) -> Result<Conversion, Error> 
             .iter()
             .find(|note| note.is_fatal && below_key(&note.path, &error.place))
             .map_or(error, |note| Error::new(&note.path, &note.text))),
-        Ok(()) => Ok(out),
+        Ok(()) => {
+            crate::stages::refuse_production_secrets(input, &mut out);
+            Ok(out)
+        }
     }
 }
 
@@ -105,7 +114,7 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
         name: out.project.clone(),
         extension: Extension::parse(root.map(extension::KEY)?)?,
         volumes: volumes(root.map("volumes")?, input, out)?,
-        networks: networks(root.map("networks")?, out)?,
+        networks: networks(root.map("networks")?, input, out)?,
         secrets: contents(root.map("secrets")?, &environment, out)?,
         configs: contents(root.map("configs")?, &environment, out)?,
         services: BTreeMap::new(),
@@ -134,11 +143,13 @@ fn convert_document(input: &Input<'_>, mut root: Fields, environment: Environmen
         project.services.entry(route.service.clone()).and_modify(|outline| outline.routes.push(route));
     }
     out.node = input.node.map(str::to_owned).or(project.extension.node.clone());
+    out.stages = project.extension.stages;
     out.is_spread = project.extension.spread && input.options.job_per_service;
     if project.extension.spread && !out.is_spread {
         out.skip("x-floe.spread", "only floe deploy spreads a project");
     }
-    out.needs_node = services.len() > 1 || out.node.is_some() || project.networks.values().any(|name| !project.owns_network(name));
+    out.needs_node =
+        services.len() > 1 || out.node.is_some() || project.networks.values().any(|network| !project.owns_network(&network.name));
     if services.is_empty() {
         out.refuse("services", "no service is left to run");
     }
@@ -171,7 +182,12 @@ fn add_jobs(project: &Project<'_>, services: Vec<Keys>, out: &mut Conversion) ->
 
 impl Project<'_> {
     pub(crate) fn network(&self, key: &str) -> String {
-        self.networks.get(key).cloned().unwrap_or_else(|| format!("{}_{key}", self.name))
+        self.networks.get(key).map_or_else(|| format!("{}_{key}", self.name), |network| network.name.clone())
+    }
+
+    /// Whether the service has no way out of its networks.
+    pub(crate) fn is_internal(&self, outline: &Outline) -> bool {
+        outline.names.keys().all(|name| self.networks.values().any(|network| network.name == *name && network.is_internal))
     }
 
     pub(crate) fn owns_network(&self, name: &str) -> bool {
@@ -280,11 +296,13 @@ fn global_name(key: &str, fields: &mut Fields, project: &str) -> Result<(String,
     Ok((fields.string("name")?.or(external.clone()).unwrap_or_else(|| format!("{project}_{key}")), external.is_some()))
 }
 
-fn networks(declared: Fields, out: &mut Conversion) -> Result<BTreeMap<String, String>, Error> {
+fn networks(declared: Fields, input: &Input<'_>, out: &mut Conversion) -> Result<BTreeMap<String, Network>, Error> {
     let mut names = BTreeMap::new();
     for (key, node) in declared.into_entries() {
         let mut fields = node.fields()?;
-        names.insert(key.clone(), global_name(&key, &mut fields, &out.project)?.0);
+        // The node knows a service's networks from its `compose` block.
+        let is_internal = input.options.compose_block && fields.flag("internal")?;
+        names.insert(key.clone(), Network { name: global_name(&key, &mut fields, &out.project)?.0, is_internal });
         if let Some(driver) = fields.take("driver").filter(|driver| !matches!(driver.str(), Ok("bridge" | "overlay"))) {
             out.refuse(&driver.path, "only bridge networks are supported; a job file can use a CNI network");
         }

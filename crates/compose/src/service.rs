@@ -19,7 +19,7 @@ use crate::{
     outline::{Keys, Outline},
     project::Project,
 };
-use floe_model::{Nanos, container::image_details::ImageDetails};
+use floe_model::{Nanos, container::image_details::ImageDetails, network_policy::INTERNAL_KEY};
 
 /// The parts of a group that any of its services can add to.
 struct Group {
@@ -95,9 +95,14 @@ pub(crate) fn convert<'a>(project: &Project<'_>, owner: Member<'a>, guests: Vec<
         .transpose()?
         .into_iter()
         .for_each(|backup| block.push(backup));
+    let mut meta = Block::new("meta");
     if group.needs_dollar {
-        block.push(Block::new("meta").with(hcl::DOLLAR_KEY, string("$")).comment("Keeps the node from expanding a literal ${NAME}."));
+        meta = meta.with(hcl::DOLLAR_KEY, string("$")).comment("Keeps the node from expanding a literal ${NAME}.");
     }
+    if group.mode == "bridge" && project.is_internal(outline) {
+        meta.set(INTERNAL_KEY, string("true"));
+    }
+    block.push(meta);
     tasks.into_iter().for_each(|task| block.push(task));
     Ok(block)
 }
@@ -107,6 +112,7 @@ fn task(project: &Project<'_>, (outline, keys): Member<'_>, group: &mut Group, o
     if let Some(earlier) = extension.take("backup").and_then(|backup| group.backup.replace(backup)) {
         return Err(earlier.error(format!("it covers the service {name} too, which shares the network; remove one of the two")));
     }
+    let allow_from = extension.strings("allow_from")?;
     extension.finish(extension::SERVICE_KEYS)?;
     if outline.has_failover && outline.task != outline.group {
         return Err(Error::new(&fields.path, "a service with x-floe.failover needs its own network; remove network_mode"));
@@ -137,7 +143,7 @@ fn task(project: &Project<'_>, (outline, keys): Member<'_>, group: &mut Group, o
     service.environment()?;
     service.dependencies();
     let check = service.health_check()?;
-    service.network(check)?;
+    service.network(check, &allow_from)?;
     service.restart()?;
     service.update()?;
     service.container_settings()?;

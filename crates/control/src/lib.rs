@@ -27,6 +27,7 @@
 //! | [`keyring::steps`] | state, the leader's usable keys, time | root keys to create, publish, wrap or remove; data to re-encrypt |
 //! | [`bootstrap::WaitingServer`] | peer responses before a cluster exists | which initial server to vote for, and when to bootstrap |
 //! | [`spread::due`] | state, time | the instances that move away from their site's others |
+//! | [`network_policy`] | state | who may connect to whom; the connections that nodes refuse |
 //! | [`survival::loss`] | state, a node | what the loss of that node would cost |
 //! | [`snapshots::Schedule`] | backup names, time | when the next backup is due, and which backups to prune |
 //! | [`volumes`] | volume operations, node responses, backups, time | the next step of each operation; due and expired backups |
@@ -56,6 +57,7 @@ pub mod garbage;
 pub mod heartbeat;
 pub mod keyring;
 pub mod multiregion;
+pub mod network_policy;
 pub mod periodic;
 mod release_gc;
 pub mod releases;

@@ -1,6 +1,6 @@
 //! What a job file asks of the CLI, beside its jobs. None of it reaches the servers, so adding it to a job changes nothing there.
 
-use crate::schema::{GENERATE_KEY, UPGRADE_KEY};
+use crate::schema::{GENERATE_KEY, STAGES_KEY, UPGRADE_KEY};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +13,26 @@ pub struct Directives {
     pub generated: BTreeMap<String, BTreeSet<String>>,
     /// The volume from which the job's database is upgraded, while it still runs on that.
     pub upgrade_from: Option<String>,
+    /// What differs in a stage.
+    pub stages: InStages,
     /// For a job of an app in the short form, the keys that it comes from.
     pub origin: Option<Origin>,
+}
+
+/// A job's `stages` block.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct InStages {
+    /// Replaces variables of the job's tasks.
+    pub env: BTreeMap<String, String>,
+    /// The values of the keys that its `secret` blocks use, until the stage has its own.
+    pub secrets: BTreeMap<String, String>,
+    /// Whether its routes have no password in a stage with production's data.
+    pub public: bool,
+    /// Whether it launches periodically there.
+    pub crons: bool,
+    /// Whether its volumes are filled although it runs Redis.
+    pub copy_redis: bool,
 }
 
 /// The keys of the short form from which a job comes.
@@ -44,7 +62,10 @@ impl Directives {
             generated.entry(path.to_owned()).or_default().extend(keys.iter().filter_map(Json::as_str).map(str::to_owned));
         }
         generated.retain(|_, keys| !keys.is_empty());
-        Self { generated, upgrade_from: upgrade_from.filter(|name| !name.is_empty()), origin: None }
+        let stages = job.as_object_mut().and_then(|job| job.remove(STAGES_KEY));
+        let stages =
+            stages.map(|block| serde_json::from_value(block).expect("invariant: the schema has checked the block")).unwrap_or_default();
+        Self { generated, stages, upgrade_from: upgrade_from.filter(|name| !name.is_empty()), origin: None }
     }
 }
 

@@ -48,7 +48,7 @@ mod yaml;
 
 pub use app::app_name;
 pub use diagnostic::{Diagnostic, ParseErrors, Position};
-pub use directives::{Directives, Origin};
+pub use directives::{Directives, InStages, Origin};
 pub use files::{Files, FilesError, MemoryFiles, NoFiles, RandomOnly};
 pub use floe_nixlang::{DirEntries, FileType};
 pub use hcl::variables::{VariableFile, Variables};

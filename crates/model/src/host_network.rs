@@ -6,9 +6,13 @@ use crate::{
     Allocation, Node,
     container::compose::{COMPOSE_ATTRIBUTE, LOOPBACK_NETWORK},
     network::{DEFAULT_HOST_NETWORK, NetworkMode, NetworkResource, PortMapping},
+    network_policy::{ADDRESSES_ATTRIBUTE, PUBLIC_NETWORK},
     node::RPC_ADDRESS_ATTRIBUTE,
 };
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
 
 /// Node attribute: `false` if ports of the default host network are mapped on its address only. Older clients omit it and map on all addresses.
 pub const BIND_WILDCARD: &str = "network.bind_wildcard";
@@ -40,7 +44,33 @@ pub fn address<'a>(node: &'a Node, name: &str) -> Option<&'a str> {
     if is_builtin_loopback(node, name) {
         return Some("127.0.0.1");
     }
+    if name == PUBLIC_NETWORK {
+        return builtin_public_address(node);
+    }
     is_default(name).then(|| advertised_address(node))
+}
+
+/// The address of the network `public` on a node that does not define it. Where ports are mapped on all addresses, it is the default
+/// one, so that the scheduler does not assign a port once for each network.
+fn builtin_public_address(node: &Node) -> Option<&str> {
+    let (all, default) = (node.attributes.get(ADDRESSES_ATTRIBUTE)?, address(node, DEFAULT_HOST_NETWORK)?);
+    if binds_wildcard(node) || is_public(default) {
+        return Some(default);
+    }
+    all.split(' ').find(|address| is_public(address) && address.contains(':') == default.contains(':'))
+}
+
+/// Every address that the node is known to have. A node of an earlier version does not list them all.
+pub fn all_addresses(node: &Node) -> BTreeSet<IpAddr> {
+    let listed = node.attributes.get(ADDRESSES_ATTRIBUTE).into_iter().flat_map(|all| all.split(' '));
+    let named = node.host_networks.keys().filter_map(|name| address(node, name));
+    let rpc = node.attributes.get(RPC_ADDRESS_ATTRIBUTE).and_then(|address| address.parse::<SocketAddr>().ok());
+    listed
+        .chain(named)
+        .chain([advertised_address(node)])
+        .filter_map(|address| address.parse().ok())
+        .chain(rpc.map(|rpc| rpc.ip()))
+        .collect()
 }
 
 /// Whether `name` is the node's loopback address, as opposed to a host network that it defines.
@@ -56,7 +86,8 @@ fn advertised_address(node: &Node) -> &str {
 
 /// Whether two registrations of a node offer different host networks.
 pub fn changed(old: &Node, new: &Node) -> bool {
-    old.host_networks != new.host_networks || new.host_networks.keys().any(|name| address(old, name) != address(new, name))
+    let mut names = new.host_networks.keys().map(String::as_str).chain([PUBLIC_NETWORK]);
+    old.host_networks != new.host_networks || names.any(|name| address(old, name) != address(new, name))
 }
 
 /// The host network in which the scheduler assigned `port`.
@@ -78,7 +109,8 @@ pub fn binds_wildcard(node: &Node) -> bool {
 
 /// The only address on which the node maps a port of a bridged allocation; `None` means all addresses.
 pub fn mapped_address<'a>(alloc: &Allocation, node: &'a Node, port: &'a PortMapping) -> Option<&'a str> {
-    let is_wildcard = binds_wildcard(node) && is_default(&name_of(alloc, port));
+    let name = name_of(alloc, port);
+    let is_wildcard = binds_wildcard(node) && (is_default(&name) || (name == PUBLIC_NETWORK && !node.host_networks.contains_key(&name)));
     (!is_wildcard).then(|| current_address(alloc, node, port))
 }
 
@@ -127,6 +159,17 @@ mod tests {
     #[test]
     fn private_and_shared_ranges_are_not_public() {
         assert_eq!(["10.0.0.1", "100.64.0.1", "fd00::1", "203.0.113.2", "2001:db8::1"].map(is_public), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn every_node_with_a_public_address_has_the_public_network() {
+        for (wildcard, all, expected) in
+            [("true", "10.0.0.1", Some("10.0.0.1")), ("false", "10.0.0.1 203.0.113.1", Some("203.0.113.1")), ("false", "10.0.0.1", None)]
+        {
+            let attributes = [(BIND_WILDCARD, wildcard), (ADDRESSES_ATTRIBUTE, all), ("unique.network.ip-address", "10.0.0.1")];
+            let node = Node { attributes: attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).into(), ..Node::default() };
+            assert_eq!(address(&node, PUBLIC_NETWORK), expected);
+        }
     }
 
     #[test]

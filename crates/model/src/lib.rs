@@ -10,6 +10,7 @@
 //! | [`wire`] | decoding of untrusted JSON: case-insensitive keys, paths in errors, unknown keys reported |
 //! | [`job`], [`group`], [`task`], [`network`], [`resources`], [`service`], [`consul`], [`volume`] | the job model |
 //! | [`node`], [`alloc`], [`eval`], [`deployment`] | the runtime objects that schedule and run jobs |
+//! | [`network_policy`] | who may connect to an allocation |
 //! | [`host_volume`] | dynamic host volumes and sticky volume claims |
 //! | [`backup_policy`], [`volume_operation`] | backups, restores and moves of volumes |
 //! | [`volume_mark`] | the identity of a volume's data |
@@ -79,6 +80,7 @@ pub mod keyring;
 pub mod msgpack;
 pub mod multiregion;
 pub mod network;
+pub mod network_policy;
 pub mod node;
 pub mod node_features;
 mod packed;
@@ -118,6 +120,8 @@ pub mod wire;
 #[doc(hidden)]
 /// The cluster version from which every written volume is backed up, and a backup may choose a preset by itself.
 pub const DATA_SAFETY_SINCE: u32 = 18;
+/// The cluster version from which nodes refuse the connections that the [`network_policy`] forbids. Before it, they only report them.
+pub const CLOSED_APPS_SINCE: u32 = 18;
 
 pub use acl::pattern::matches_glob;
 pub use alloc::{AllocClientStatus, AllocDesiredStatus, Allocation, TaskEvent, TaskState};

@@ -1,15 +1,19 @@
 //! Stages: copies of an app, such as staging or a preview, that share no namespace, host name or data with the original.
 
+pub mod filled;
+
 use crate::{
-    Job, Task, Value,
+    Job, Task, TaskGroup, Value,
     bind_mount::BindMount,
     container::{
         blocks, config_strings,
         network_volume::{NetworkVolume, is_writable, network_mounts},
     },
+    container_network::cni_networks,
     data_volume::{DataVolume, mounted_named_volumes},
     ids::{DEFAULT_NAMESPACE, alloc_name},
-    service::{Service, ingress::claimed_hostnames, requirements::group_services},
+    network::{NetworkMode, NetworkResource},
+    service::{Service, ServiceCheck, ingress::claimed_hostnames, requirements::group_services, routes::services},
     validate::runs_images,
     volume::HOST_VOLUME,
 };
@@ -19,6 +23,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const STAGE_KEY: &str = "floe.stage";
 /// The metadata key of a stage whose backups expire after its removal.
 pub const TEMPORARY_BACKUPS_KEY: &str = "floe.temporary_backups";
+/// The environment variable with the stage's name.
+pub const STAGE_VARIABLE: &str = "FLOE_STAGE";
+/// The environment variable with the URL of the app's first host name.
+pub const URL_VARIABLE: &str = "FLOE_APP_URL";
+/// Ends the name of a Compose project's file for the stages that have none of their own.
+pub const ALL_STAGES_SUFFIX: &str = "stages";
 /// Maximum length of a stage's name.
 pub const MAX_STAGE_BYTES: usize = 40;
 
@@ -89,20 +99,27 @@ pub fn apply_to_app(app: Option<&str>, stage: &str, jobs: &mut [&mut Job]) -> Re
     requests.filter(|volume| volume.volume_type.is_empty()).for_each(|volume| volume.volume_type = HOST_VOLUME.to_owned());
     let written: BTreeSet<_> = written_volumes(jobs.iter().map(|job| &**job)).into_iter().filter(|v| !v.is_named).map(|v| v.name).collect();
     let hosts: BTreeSet<_> = jobs.iter().flat_map(|job| claimed_hostnames(job)).map(|(host, _)| host.to_ascii_lowercase()).collect();
+    let first_host = jobs.iter().flat_map(|job| services(job)).flat_map(|service| &service.hostnames).find(|host| !host.starts_with('*'));
+    let url = first_host.map(|host| (URL_VARIABLE.to_owned(), format!("https://{}", staged_host(stage, host))));
+    let variables: Vec<_> = url.into_iter().chain([(STAGE_VARIABLE.to_owned(), stage.to_owned())]).collect();
     for job in jobs {
         obstacle(stage, job).map_or(Ok(()), |reason| Err(format!("job {:?} cannot be staged: {reason}", job.id)))?;
         job.namespace = namespace.as_str().into();
         for group in &mut job.task_groups {
             crate::failover::reduce_to_one(group);
+            group.tasks.iter_mut().for_each(|task| task.env.extend(variables.clone()));
             for volume in group.volumes.values_mut().filter(|volume| volume.volume_type == HOST_VOLUME && written.contains(&volume.source))
             {
                 volume.source.insert_str(0, &volume_prefix(&namespace));
             }
-            let services = group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services));
-            services.for_each(|service| rename_hosts(stage, service, &hosts));
+            services_mut(group).for_each(|service| rename_hosts(stage, service, &hosts));
         }
     }
     Ok(())
+}
+
+fn services_mut(group: &mut TaskGroup) -> impl Iterator<Item = &mut Service> {
+    group.services.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.services))
 }
 
 /// Checks a job in a stage's namespace, however it was submitted.
@@ -124,7 +141,29 @@ pub fn check_in(stage: &str, job: &Job) -> Result<(), String> {
     // Its task would get the key of the store that has production's archives.
     let archive = job.task_groups.iter().find(|group| group.has_archive()).map(|group| format!("group {:?} has an archive", group.name));
     let reason = volume.map(|volume| format!("it writes {volume}")).or(host).or(archive).or_else(|| obstacle(stage, job));
-    reason.map_or(Ok(()), |reason| Err(format!("namespace {namespace:?} is a stage, so submit the job with -stage {stage}: {reason}")))
+    reason.map_or(Ok(()), |reason| Err(format!("namespace {namespace:?} is a stage, so submit the job with -stage {stage}: {reason}")))?;
+    let way_out = job.task_groups.iter().find_map(|group| Some(format!("group {:?} {}", group.name, way_around_filter(group)?)));
+    way_out.map_or(Ok(()), |reason| Err(format!("a stage reaches only itself, but {reason}")))
+}
+
+/// How the group could reach production although its tasks' connections are filtered.
+fn way_around_filter(group: &TaskGroup) -> Option<&'static str> {
+    let is_bridged = group.network().is_some_and(|network| network.network_mode() == NetworkMode::Bridge);
+    // The agent makes a check's request, and shows the response.
+    let leaves_allocation = |service: &Service, check: &ServiceCheck| {
+        let label = if check.port_label.is_empty() { &service.port_label } else { &check.port_label };
+        let mode = if check.address_mode.is_empty() { &service.address_mode } else { &check.address_mode };
+        let is_number = label.parse::<i64>().is_ok() || label.contains('$');
+        let is_inside = is_bridged && ["alloc", "alloc_ipv6", "driver"].contains(&mode.as_str());
+        check.check_type != "script" && (!service.address.is_empty() || (is_number && !is_inside))
+    };
+    if group_services(group).any(|service| service.checks.iter().any(|check| leaves_allocation(service, check))) {
+        Some("has a check of another address than its own; give the service the label of a port, and no address")
+    } else if group.networks.iter().flat_map(NetworkResource::ports).any(|port| port.ignore_collision) {
+        Some("has a port that another job may have too; remove ignore_collision")
+    } else {
+        (!cni_networks(group).is_empty()).then_some("is in a CNI network, which floe cannot filter; use the bridge")
+    }
 }
 
 fn obstacle(stage: &str, job: &Job) -> Option<String> {
@@ -154,6 +193,22 @@ fn written_host_paths(task: &Task) -> Vec<String> {
         .filter(|source| runs_images(&task.driver) && is_on_host(source))
         .chain(shares)
         .collect()
+}
+
+/// The variables of staged jobs that still have one of the original's host names, each with its job and that name. With such a value, an
+/// app sends the stage's visitors to production.
+pub fn original_hosts<'j>(stage: &str, jobs: &[&'j Job]) -> Vec<(&'j Job, &'j str, String)> {
+    let original = |host: &str| Some(host.trim_start_matches("*.").strip_prefix(stage)?.strip_prefix('.')?.to_ascii_lowercase());
+    let hosts: BTreeSet<_> = jobs.iter().flat_map(|job| claimed_hostnames(job)).filter_map(|(host, _)| original(host)).collect();
+    // A mail address leads no visitor anywhere.
+    let named = |value: &str| {
+        let mut words = value.split(|c: char| !c.is_ascii_alphanumeric() && !"-.@".contains(c)).map(str::to_ascii_lowercase);
+        words.find(|word| hosts.contains(word))
+    };
+    let variables = jobs
+        .iter()
+        .flat_map(|job| job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(|task| &task.env).map(move |own| (*job, own)));
+    variables.filter_map(|(job, (name, value))| Some((job, name.as_str(), named(value)?))).collect()
 }
 
 /// Whether `part` occurs in `text` between separators.
@@ -243,11 +298,40 @@ mod tests {
     }
 
     #[test]
+    fn a_stage_knows_its_url_and_names_the_values_that_have_productions() {
+        let env = json!({ "SITE": "https://A.com/x", "MAIL": "shop@a.com", "CDN": "cdn.a.com", URL_VARIABLE: "https://a.com" });
+        let mut site = job(json!({ "Services": [{ "Hostnames": ["*.a.com", "a.com"] }], "Tasks": [{ "Env": env }] }));
+        apply("qa", &mut [&mut site]).unwrap();
+        let env = &site.task_groups[0].tasks[0].env;
+        assert_eq!([&env[URL_VARIABLE], &env[STAGE_VARIABLE]], ["https://qa.a.com", "qa"]);
+        assert_eq!(original_hosts("qa", &[&site]), [(&site, "SITE", "a.com".to_owned())]);
+    }
+
+    #[test]
     fn a_stage_has_no_archive() {
         let mut database = job(json!({ "Name": "db", "Backup": { "Archive": true } }));
         assert!(check_in("qa", &database).unwrap_err().contains("group \"db\" has an archive"));
         apply("qa", &mut [&mut database]).unwrap();
         assert_eq!(check(&database), Ok(()));
+    }
+
+    #[test]
+    fn a_stage_has_no_way_around_the_filter() {
+        let checked = |mode: &str, mut service: Value| {
+            service["Checks"] = json!([{ "Type": "http" }]);
+            json!({ "Networks": [{ "Mode": mode }], "Services": [service] })
+        };
+        for (group, is_accepted) in [
+            (checked("host", json!({ "PortLabel": "http" })), true),
+            (checked("bridge", json!({ "PortLabel": "80", "AddressMode": "alloc" })), true),
+            (checked("none", json!({ "PortLabel": "80", "AddressMode": "alloc" })), false),
+            (checked("bridge", json!({ "PortLabel": "20000" })), false),
+            (checked("bridge", json!({ "PortLabel": "http", "Address": "10.0.0.2" })), false),
+            (json!({ "Networks": [{ "ReservedPorts": [{ "Value": 20000, "IgnoreCollision": true }] }] }), false),
+            (json!({ "Networks": [{ "Mode": "cni/lan" }] }), false),
+        ] {
+            assert_eq!(check(&job(group.clone())).is_ok(), is_accepted, "{group}");
+        }
     }
 
     #[test]

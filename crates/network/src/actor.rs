@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use floe_model::network_policy::Filter;
 use nix::errno::Errno;
 use tokio::sync::{mpsc, oneshot};
 
@@ -15,6 +16,7 @@ use crate::config::NetworkConfig;
 use crate::conntrack::StaleFilter;
 use crate::dns::{DnsRules, DnsState};
 use crate::error::{AttachError, KernelError, NetworkError, OpenError, PortHolder};
+use crate::filter::{Attempt, FilterGaps, FilterState};
 use crate::host;
 use crate::inventory::{Audit, Inventory, compare};
 use crate::janitor::{Janitor, LinkDeletion};
@@ -40,7 +42,8 @@ pub(crate) enum Command {
     Audit(oneshot::Sender<Result<Audit, NetworkError>>),
     Maintain(Vec<String>, oneshot::Sender<Result<Vec<String>, OpenError>>),
     UpdatePortMappings(AttachRequest, oneshot::Sender<Result<(), AttachError>>),
-    SetZones(Vec<(String, String)>, oneshot::Sender<Result<(), KernelError>>),
+    SetFilter(Filter, oneshot::Sender<Result<FilterGaps, KernelError>>),
+    RefusedConnections(oneshot::Sender<Result<Vec<Attempt>, KernelError>>),
     ResetServices(Option<ServiceRoutes>, oneshot::Sender<Result<(), ServiceError>>),
     UpdateServices(ServiceRoutes, oneshot::Sender<Result<(), KernelError>>),
     SetDns(Option<DnsRules>, oneshot::Sender<Result<(), KernelError>>),
@@ -68,7 +71,7 @@ pub(crate) struct NetworkActor {
     /// The value of `ip_forward` before floe changed it.
     pub(crate) ip_forward_before: Option<String>,
     pub(crate) check_cache: CheckCache,
-    pub(crate) isolation: crate::isolation::Isolation,
+    pub(crate) filter: FilterState,
     pub(crate) services: Services,
     pub(crate) dns: DnsState,
     /// The operator's MTU setting. `config.mtu` holds the MTU in use.
@@ -112,7 +115,8 @@ impl NetworkActor {
                 Command::Audit(reply) => respond(reply, self.audit()),
                 Command::Maintain(uplinks, reply) => respond(reply, self.maintain(&uplinks)),
                 Command::UpdatePortMappings(request, reply) => respond(reply, self.update_port_mappings(request)),
-                Command::SetZones(zones, reply) => respond(reply, self.set_zones(zones)),
+                Command::SetFilter(filter, reply) => respond(reply, self.set_filter(filter)),
+                Command::RefusedConnections(reply) => respond(reply, self.refused_connections()),
                 Command::ResetServices(routes, reply) => respond(reply, self.reset_services(routes)),
                 Command::UpdateServices(routes, reply) => respond(reply, self.update_services(routes)),
                 Command::SetDns(rules, reply) => respond(reply, self.set_dns(rules)),
@@ -286,7 +290,6 @@ impl NetworkActor {
             self.refresh_local_backends(id);
             if let Some(link) = &attachment.link {
                 self.schedule_link_deletion(link);
-                self.set_zones(Vec::new())?;
             }
         }
         Ok(())
@@ -317,7 +320,7 @@ impl NetworkActor {
 
     /// Removes all of floe's objects. Every removal is attempted; the first error is returned.
     fn close(&mut self) -> Result<(), NetworkError> {
-        let mut outcomes = [self.config.table.clone(), self.isolation_table(), self.services_table(), self.dns_table()]
+        let mut outcomes = [self.config.table.clone(), self.filter_table(), self.services_table(), self.dns_table()]
             .map(|table| self.kernel.delete_table(&table))
             .into_iter()
             .collect::<Vec<_>>();

@@ -32,7 +32,7 @@ pub struct NetworkConfig {
     pub subnet_ipv6: Option<Subnet<Ipv6Addr>>,
     /// Overrides [the default](Self::service_subnet) range of service addresses.
     pub service_subnet: Option<Subnet>,
-    /// Whether to block direct traffic between allocations in different [isolation zones](crate::Network::set_zones).
+    /// Whether to block direct traffic between allocations in different namespaces.
     pub isolate: bool,
     /// Name of the nftables table (family `ip`). floe owns everything in it.
     pub table: String,

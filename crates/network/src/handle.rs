@@ -1,5 +1,6 @@
 //! The handle that the rest of the agent holds. Sends commands to the network actor and awaits its replies.
 
+use floe_model::network_policy::Filter;
 use floe_os::Work;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use crate::attachment::{AttachRequest, Attachment};
 use crate::config::NetworkConfig;
 use crate::dns::DnsRules;
 use crate::error::{AttachError, KernelError, NetworkError, OpenError, Unavailable};
+use crate::filter::{Attempt, FilterGaps};
 use crate::inventory::Audit;
 use crate::open::{OpenReport, open};
 use crate::services::{Backend, ServiceError};
@@ -128,14 +130,20 @@ impl Network {
         self.call(|reply| Command::Maintain(uplinks, reply)).await?
     }
 
-    /// Assigns attachments to isolation zones, given as `(attachment ID, zone)` pairs. Attachments in different zones can reach each other
-    /// only through published ports. Does nothing unless [`NetworkConfig::isolate`] is set. Call it for all known attachments after
-    /// opening, and for each new one before its tasks start.
+    /// Replaces the packet filter, by writing only what differs. A previous agent's filter stays in force until the first call.
     ///
     /// # Errors
-    /// If the kernel rejects the rules.
-    pub async fn set_zones(&self, zones: Vec<(String, String)>) -> Result<(), NetworkError> {
-        Ok(self.call(|reply| Command::SetZones(zones, reply)).await??)
+    /// If the kernel rejects the rules; [`Network::maintain`] then tries again.
+    pub async fn set_filter(&self, filter: Filter) -> Result<FilterGaps, NetworkError> {
+        Ok(self.call(|reply| Command::SetFilter(filter, reply)).await??)
+    }
+
+    /// The connections that the filter has refused in the last five seconds, or would have refused. One from outside has no party.
+    ///
+    /// # Errors
+    /// If the kernel or the network thread does not respond.
+    pub async fn refused_connections(&self) -> Result<Vec<Attempt>, NetworkError> {
+        Ok(self.call(Command::RefusedConnections).await??)
     }
 
     /// Enables virtual service addresses with exactly these backends, or disables them with `None`.

@@ -3,7 +3,7 @@
 //! Each allocation has a named network namespace whose `eth0` is attached to a single bridge on the host. One nftables table forwards
 //! published ports to allocations and masquerades their outgoing traffic. [`Network::open`] reconciles the kernel to exactly that, from any
 //! state; [`Network::attach`] and [`Network::detach`] change one allocation at a cost independent of the number of allocations.
-//! [`Network::maintain`] repairs damage done by other programs in the meantime.
+//! Another table [filters](Network::set_filter) connections. [`Network::maintain`] repairs damage done by other programs in the meantime.
 //!
 //! # Threads
 //!
@@ -38,12 +38,12 @@ pub mod config;
 mod conntrack;
 mod dns;
 pub mod error;
+mod filter;
 mod firewall;
 mod handle;
 mod host;
 pub mod inventory;
 mod ipv6;
-mod isolation;
 mod janitor;
 mod kernel;
 pub mod local_listener;
@@ -68,6 +68,7 @@ pub use attachment::{AttachRequest, Attachment, Link, PortMap, Protocol};
 pub use config::{NetworkConfig, Subnet};
 pub use dns::{DNS_PORT, DnsRules};
 pub use error::{AttachError, KernelError, NetworkError, OpenError, PortHolder, Unavailable};
+pub use filter::{Attempt, FilterGaps};
 pub use handle::Network;
 pub use inventory::{Audit, Inventory};
 pub use open::{OpenReport, Repaired};

@@ -43,8 +43,9 @@ impl NetworkActor {
         let has_changed = generation != self.check_cache.generation;
         // Repair the DNS rules first, so that a restored port map does not capture the DNS server's queries.
         let dns = self.repair_dns(has_changed);
+        // A restored port map must not be open for a moment either.
+        let filter = self.repair_filter(has_changed);
         if has_changed {
-            self.repair_isolation()?;
             self.repair_table()?;
             self.check_cache.nftables = firewall::nftables::read(&mut self.kernel)?;
             self.check_cache.generation = generation;
@@ -56,7 +57,7 @@ impl NetworkActor {
             tracing::warn!("net.ipv4.ip_forward was turned off; turned it on again for bridge networking");
         }
         self.repair_services(has_changed)?;
-        dns?;
+        dns.and(filter)?;
         self.sync_mtu(uplinks)?;
         self.read_legacy();
         let firewalls = self.check_cache.nftables.iter().chain(&self.check_cache.legacy);
@@ -78,7 +79,7 @@ impl NetworkActor {
 
     fn repair_bridge(&mut self) -> Result<(), OpenError> {
         let host = open::reconcile_bridge(&mut self.kernel, &self.config)?;
-        self.prepare_isolation()?;
+        self.reset_filter()?;
         let attachments: Vec<_> = self.attached.values().map(|entry| entry.attachment.clone()).collect();
         for attachment in attachments {
             if let Err(reason) = self.check_and_repair(&attachment, &host) {

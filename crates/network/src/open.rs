@@ -59,7 +59,7 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Netwo
         deleting_links: BTreeSet::new(),
         ip_forward_before,
         check_cache: CheckCache::default(),
-        isolation: crate::isolation::Isolation::default(),
+        filter: crate::filter::FilterState::default(),
         services: crate::services::Services::default(),
         dns: crate::dns::DnsState::default(),
         configured_mtu: config.mtu,
@@ -70,7 +70,6 @@ pub(crate) fn open(config: NetworkConfig, known: &[Attachment]) -> Result<(Netwo
         actor.restore(Attached { attachment, ports }, &host, &mut report);
     }
     actor.remove_leaks(&mut report)?;
-    actor.prepare_isolation()?;
     actor.sync_table()?;
     Ok((actor, report))
 }

@@ -87,7 +87,7 @@ pub use spec::{
     MAX_STORE_PATHS, Resources, SHIMS_CGROUP, SpecError, TaskDirs, TaskSpec, Tmpfs, Ulimit, ViewEntry, VisibleDirs, default_host_view,
 };
 pub use storage::{MountTable, UnmappedPath, unmapped_paths};
-pub use task::{Attached, CleanupReport, SignalError, SpawnError, TaskProcess, destroy, destroy_unknown_tasks, reattach, spawn};
+pub use task::{Attached, CleanupReport, SignalError, SpawnError, TaskProcess, clear, destroy, destroy_unknown_tasks, reattach, spawn};
 pub use user::resolve_ids;
 pub use volumes::{Volume, VolumeError, open_volume, open_volume_source};
 pub use zygote::Zygote;

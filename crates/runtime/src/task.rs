@@ -73,13 +73,7 @@ pub enum SpawnError {
 /// # Errors
 /// If the task could not be started. Only `dir` is left behind then, and the error says what to do.
 pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle, SpawnError> {
-    spec.validate()?;
-    if let Ok(Some(old)) = TaskHandle::load(dir)
-        && old.shim.is_running()
-    {
-        return Err(SpawnError::AlreadyRunning { id: old.id, dir: dir.display().to_string() });
-    }
-    destroy(dir)?;
+    clear(spec, dir)?;
     floe_os::create_private_dir(dir).context(|| format!("create {}", dir.display()))?;
     records::write(&dir.join(TASK_FILE), spec)?;
     // Reserve space for the two records that are written after the program has started. If either were lost to a full disk, the program
@@ -100,6 +94,20 @@ pub fn spawn(spec: &TaskSpec, dir: &Path, zygote: &Zygote) -> Result<TaskHandle,
             Err(start_failure(spec, dir))
         }
     }
+}
+
+/// Removes what the task's previous run has left, as [`spawn`] does first. A cgroup that the caller creates afterwards is the task's.
+///
+/// # Errors
+/// If the spec is invalid, the previous run has not ended, or its remains cannot be removed.
+pub fn clear(spec: &TaskSpec, dir: &Path) -> Result<(), SpawnError> {
+    spec.validate()?;
+    if let Ok(Some(old)) = TaskHandle::load(dir)
+        && old.shim.is_running()
+    {
+        return Err(SpawnError::AlreadyRunning { id: old.id, dir: dir.display().to_string() });
+    }
+    Ok(destroy(dir)?)
 }
 
 /// Waits for the shim to close its end of the `ready` pipe, which happens when the task is running or the shim exits. Returns `false` on

@@ -4,7 +4,10 @@ use floe_catalog::caddy;
 use floe_inputs::settings::StoreSettings;
 use floe_model::{
     Node,
-    service::{ingress::INGRESS_PORT, routes::SERVES_ROUTES},
+    service::{
+        ingress::{INGRESS_HTTPS_PORT, INGRESS_PORT},
+        routes::SERVES_ROUTES,
+    },
 };
 use floe_network::NetworkConfig;
 use floe_rpc::Security;
@@ -70,6 +73,7 @@ impl IngressSettings {
     pub fn write_into(&self, node: &mut Node) {
         let caddy::Settings { http_port, https_port, .. } = &self.proxy;
         node.attributes.insert(INGRESS_PORT.to_owned(), http_port.to_string());
+        node.attributes.insert(INGRESS_HTTPS_PORT.to_owned(), https_port.to_string());
         node.attributes.insert(SERVES_ROUTES.to_owned(), "1".to_owned());
         if self.reserves_ports {
             let ports = &mut node.reserved_resources.networks.reserved_host_ports;

@@ -4,6 +4,7 @@ use crate::{Command, State};
 use floe_model::{
     Job, JobKey, Namespace,
     app::{Mount, STAGE_SEPARATOR, mounts},
+    network_policy::NamespaceKind,
     release::Release,
     stage::STAGE_KEY,
 };
@@ -171,6 +172,15 @@ impl State {
         match self.named_app(namespace) {
             Some(app) => Some(app.stage.clone()).filter(|stage| !stage.is_empty()),
             None => self.namespace(namespace)?.meta.contains_key(STAGE_KEY).then(|| namespace.to_string()),
+        }
+    }
+
+    /// Whether the namespace is closed to others, and why.
+    pub fn namespace_kind(&self, namespace: &Namespace) -> NamespaceKind {
+        match (self.stage_of(namespace), self.named_app(namespace)) {
+            (Some(_), _) => NamespaceKind::Stage,
+            (None, Some(_)) => NamespaceKind::App,
+            (None, None) => NamespaceKind::Open,
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Later entries win: the cluster's own variables, then `meta`, then the job's `env`, then templates with `env = true`.
 
+use floe_model::stage::{STAGE_VARIABLE, URL_VARIABLE};
 use floe_model::{
     Allocation, Job, Node, StringMap, Task, TaskGroup, canonical, container_network::is_isolated, node::format_core_list,
     resources::AllocatedTaskResources,
@@ -98,7 +99,10 @@ impl TaskEnv {
             env.set_labelled("META", &env.substitute(&key), &value);
         }
         env.set("PATH", source.path);
-        for (key, value) in &source.task.env {
+        // The app's own variables refer to these, whatever their names.
+        let (given, own): (Vec<_>, Vec<_>) =
+            source.task.env.iter().partition(|(key, _)| [STAGE_VARIABLE, URL_VARIABLE].contains(&key.as_str()));
+        for (key, value) in given.into_iter().chain(own) {
             let value = env.substitute(value);
             env.vars.insert(key.clone(), value);
         }

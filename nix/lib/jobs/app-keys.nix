@@ -75,11 +75,14 @@ let
       };
     };
   };
+  allow_from = value "a list of apps or namespaces, such as [ \"blog\" ], or [ \"*\" ]" (
+    isListOf (matches "\\*|[A-Za-z0-9_-]+")
+  );
   server = version: more: {
     short = "version";
     required = [ "version" ];
     fields = {
-      inherit version memory;
+      inherit version memory allow_from;
       inherit (source) image build;
     }
     // more;
@@ -106,6 +109,13 @@ let
           ]
         )
       );
+      stages.fields = {
+        inherit env;
+        secrets = variables (value "a string" isString);
+        public = flag;
+        crons = flag;
+        copy_redis = flag;
+      };
       postgres = server postgresVersion {
         inherit (source) package;
         count = value "1, or 3 to 7 for failover" (n: isInt n && (n == 1 || n >= 3 && n <= 7));
@@ -123,7 +133,7 @@ let
       web = {
         required = [ "port" ];
         fields = process // {
-          inherit count;
+          inherit count allow_from;
           port = number 1 65535;
           exclusive = flag;
           check = value "a path, such as \"/up\"" (matches "/[^[:space:]]*");

@@ -51,6 +51,20 @@ let
         task.${name} = task;
       };
     };
+  callersOf =
+    own:
+    when (own ? allow_from) { meta.floe_allow_from = builtins.concatStringsSep "," own.allow_from; };
+  # The `stages` block of a job, with those of `keys` that the app sets.
+  inStages =
+    keys:
+    let
+      own = builtins.intersectAttrs keys (app.stages or { });
+    in
+    when (own != { }) { stages = own // when (own ? env) { env = mapAttrs (_: toText) own.env; }; };
+  ofPrograms = {
+    env = true;
+    secrets = true;
+  };
   listening = name: port: service: {
     network = {
       mode = "bridge";
@@ -140,7 +154,7 @@ let
     jobOf "db" {
       job = when (own ? upgrade_from) { upgrade_from = volumeOf name own.upgrade_from; };
       group =
-        listening "db" port { }
+        listening "db" port (callersOf own)
         // backupOf (
           {
             database = name;
@@ -306,8 +320,9 @@ let
       ];
     in
     jobOf "redis" {
+      job = inStages { copy_redis = true; };
       group =
-        listening "redis" 6379 { }
+        listening "redis" 6379 (callersOf app.redis)
         // backupOf (
           fileBackups
           // {
@@ -356,6 +371,7 @@ let
     ++ listIf hasDatabase "DB_PASSWORD"
     ++ listIf (has "redis") "REDIS_PASSWORD";
   password = secretOf "DB_PASSWORD";
+  exact = filter (name: builtins.substring 0 1 name != "*") (app.web.hostnames or [ ]);
   envOf = {
     postgres = {
       DATABASE_URL = "postgresql://app:${password}@db.service.floe:5432/app?sslmode=disable";
@@ -390,6 +406,9 @@ let
     in
     map (server: layer (_: server) envOf.${server}) (filter has (attrNames envOf))
     ++ [
+      # A deploy to a stage replaces both.
+      (layer (_: "name") { FLOE_STAGE = ""; })
+      (layer (_: "web.hostnames") (when (exact != [ ]) { FLOE_APP_URL = "https://${head exact}"; }))
       (layer (_: "web.port") (when (own ? port) { PORT = own.port; }))
       (layer (name: "secrets.${name}") (mapAttrs (name: _: secretOf name) secrets))
       (layer (name: "env.${name}") (app.env or { }))
@@ -454,7 +473,6 @@ let
       own = app.web;
       isExclusive = own.exclusive or false;
       hostnames = own.hostnames or [ ];
-      exact = filter (name: builtins.substring 0 1 name != "*") hostnames;
       # Frameworks refuse an unknown host, and redirect a request that did not come by HTTPS.
       header = {
         Host = [ (head exact) ];
@@ -467,19 +485,24 @@ let
       // when (exact != [ ]) { inherit header; };
     in
     jobOf "web" {
-      job = afterMigration // {
-        update = {
-          auto_revert = true;
-        }
-        // when isExclusive { order = "stop_first"; }
-        // when (hostnames != [ ]) {
-          max_error_rate = 5;
-          max_success_drop = 50;
+      job =
+        afterMigration
+        // inStages (ofPrograms // { public = true; })
+        // {
+          update = {
+            auto_revert = true;
+          }
+          // when isExclusive { order = "stop_first"; }
+          // when (hostnames != [ ]) {
+            max_error_rate = 5;
+            max_success_drop = 50;
+          };
         };
-      };
       group =
         listening "web" own.port (
-          when (hostnames != [ ]) { inherit hostnames; } // when (own ? check) { inherit check; }
+          when (hostnames != [ ]) { inherit hostnames; }
+          // when (own ? check) { inherit check; }
+          // callersOf own
         )
         // backupIn "web"
         // when isExclusive {
@@ -496,9 +519,7 @@ let
   worker =
     name: own:
     jobOf name {
-      job = afterMigration // {
-        update.auto_revert = true;
-      };
+      job = afterMigration // inStages ofPrograms // { update.auto_revert = true; };
       group = backupIn name // {
         count = own.count or 1;
       };
@@ -507,7 +528,7 @@ let
   cron =
     name: own:
     jobOf name {
-      job = {
+      job = inStages (ofPrograms // { crons = true; }) // {
         type = "batch";
         periodic = {
           crons = [ own.schedule ];
@@ -518,9 +539,7 @@ let
       task = processOf "crons.${name}" own;
     };
   migrate = jobOf "migrate" {
-    job = after servers // {
-      type = "batch";
-    };
+    job = after servers // inStages ofPrograms // { type = "batch"; };
     task = processOf "migrate" app.migrate;
   };
 

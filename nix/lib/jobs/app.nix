@@ -102,7 +102,10 @@ let
     ++ ofJobs "crons"
     ++ concatMap ofCron (namesOf app "crons")
     ++ concatMap ofVolume (namesOf app "volumes")
-    ++ concatMap ofSecret (namesOf app "secrets");
+    ++ concatMap ofSecret (namesOf app "secrets")
+    ++ concatMap (
+      name: errorIf (!(app ? secrets.${name})) [ "stages" "secrets" name ] "secrets lacks this name"
+    ) (attrNames (app.stages.secrets or { }));
 
   dataErrors =
     app:

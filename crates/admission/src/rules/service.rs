@@ -3,6 +3,7 @@
 use super::names::{self, is_dns_label, is_interpolated, without_placeholders};
 use floe_model::{
     Nanos, Task, TaskGroup,
+    network_policy::{ALLOW_FROM_KEY, EVERYONE, allowed_callers},
     report::{Report, labelled, quoted},
     service::{PROVIDER_CONSUL, PROVIDER_NATIVE, Service, ServiceCheck},
 };
@@ -78,6 +79,13 @@ fn service(report: &mut Report, group: &TaskGroup, task: Option<&Task>, s: &Serv
         names::environment(report, "meta", meta);
         names::environment(report, "canary_meta", canary_meta);
         names::environment(report, "tagged_addresses", tagged_addresses);
+    }
+    let is_namespace = |name: &str| !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
+    for name in allowed_callers(s).filter(|name| *name != EVERYONE && !is_namespace(name)) {
+        report.error(format_args!("{ALLOW_FROM_KEY} has {}; list apps or namespaces with commas between them, or write *", quoted(name)));
+    }
+    if meta.contains_key(ALLOW_FROM_KEY) && s.port_label.is_empty() {
+        report.error(format_args!("{ALLOW_FROM_KEY} opens the service's port; give the service one"));
     }
     if let Some(weights) = weights {
         report.between("weights passing", weights.passing, 1, MAX_WEIGHT, "");

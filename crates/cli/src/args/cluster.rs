@@ -167,6 +167,9 @@ pub(crate) struct ClusterAddArgs {
     /// VLAN ID of a dedicated server's vSwitch; needs -ip
     #[arg(long, value_name = "ID", requires = "ip")]
     pub(crate) vlan: Option<u16>,
+    /// Directory for the host's WireGuard key, outside the flake [default: ~/.floe-secrets/CLUSTER]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) secrets_dir: Option<PathBuf>,
     /// Only print the entry
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -23,6 +23,8 @@ struct Wanted {
     /// In the variable's region and namespace.
     client: ApiClient,
     generated: BTreeSet<String>,
+    /// The values that the file gives some of those in a stage, in place of random ones.
+    stated: BTreeMap<String, String>,
     /// The keys that an app in the short form uses.
     required: BTreeSet<String>,
     /// The generated keys that a database reads when it is created, with its volumes.
@@ -36,11 +38,25 @@ impl Secrets {
             let (client, mut job) = (job_client(client, &source.job), source.job.clone());
             job.namespace = client.namespace().unwrap_or(DEFAULT_NAMESPACE).into();
             canonicalize(&mut job);
-            let new =
-                || Wanted { client: client.clone(), generated: BTreeSet::new(), required: BTreeSet::new(), passwords: BTreeMap::new() };
+            let new = || Wanted {
+                client: client.clone(),
+                generated: BTreeSet::new(),
+                stated: BTreeMap::new(),
+                required: BTreeSet::new(),
+                passwords: BTreeMap::new(),
+            };
             for (path, keys) in &source.directives.generated {
                 let key = VariableKey { namespace: job.namespace.clone(), path: path.clone() };
                 variables.entry(key).or_insert_with(new).generated.extend(keys.iter().cloned());
+            }
+            for (key, names) in
+                floe_admission::used_keys(&job, &Default::default()).into_iter().filter(|(key, _)| key.namespace == job.namespace)
+            {
+                for (name, value) in source.stage_secrets.iter().filter(|(name, _)| names.contains(*name)) {
+                    let wanted = variables.entry(key.clone()).or_insert_with(new);
+                    wanted.generated.insert(name.clone());
+                    wanted.stated.insert(name.clone(), value.clone());
+                }
             }
             let used = source.directives.origin.iter().flat_map(|_| floe_admission::used_keys(&job, &Default::default()));
             for (key, keys) in used.filter(|(key, _)| key.namespace == job.namespace) {
@@ -160,11 +176,26 @@ impl Secrets {
             }
             self.refuse_new_passwords(key, wanted, &missing).await?;
             for name in &missing {
-                variable.items.insert(name.clone(), random_value()?);
+                variable.items.insert(name.clone(), wanted.stated.get(name).cloned().map_or_else(random_value, Ok)?);
             }
             match wanted.client.put_variable(&variable, Some(variable.modify_index)).await {
                 Err(ApiError::Refused { status: 409, .. }) => ensure!(attempts < MAX_ATTEMPTS, "the variable is locked, or keeps changing"),
                 written => return Ok(written.map(|_| missing)?),
+            }
+        }
+    }
+}
+
+/// Lets each job generate the keys that the file's other jobs list for a variable which its templates read. The database of the short form
+/// has no `secret` block for the app's password, and `-job db` would otherwise wait for it.
+pub(super) fn share_keys(sources: &mut [Source]) {
+    let all: Vec<_> = sources.iter().map(|source| (source.job.namespace.clone(), source.directives.generated.clone())).collect();
+    for Source { job, directives, .. } in sources {
+        let templates = || job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(|task| &task.templates);
+        for (path, keys) in all.iter().filter(|(namespace, _)| *namespace == job.namespace).flat_map(|(_, generated)| generated) {
+            let is_read = |key: &&String| templates().any(|own| own.embedded_tmpl.contains(path) && own.embedded_tmpl.contains(*key));
+            for key in keys.iter().filter(is_read) {
+                directives.generated.entry(path.clone()).or_default().insert(key.clone());
             }
         }
     }
@@ -180,7 +211,7 @@ fn unset_advice(key: &VariableKey, names: &[&String], stage: Option<&str>) -> Op
 }
 
 /// Hexadecimal digits need no quoting in a URL, in SQL or in a shell.
-fn random_value() -> anyhow::Result<String> {
+pub(super) fn random_value() -> anyhow::Result<String> {
     let mut bytes = [0; VALUE_BYTES];
     getrandom::fill(&mut bytes).context("generate random numbers")?;
     Ok(hex::encode(bytes))

@@ -33,7 +33,7 @@ use std::process::ExitCode;
 pub(super) const INDEX_MISMATCH_PREFIX: &str = Phrase::IndexMismatch.as_str();
 
 pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode> {
-    let sources = source::read_all(global, &args.file, None)?;
+    let mut sources = source::read_all(global, &args.file, None)?;
     if !args.output {
         let global = &super::connect::for_app(global, source::common_app(&sources)?.as_deref())?;
         let client = client(global)?;
@@ -41,6 +41,8 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
             super::short_form::require_app(&client, &sources).await?;
             if let Some(first) = sources.first() {
                 super::scope::before_run(global, &job_client(&client, &first.job), &sources, &args.file.file).await?;
+                super::staging::name_original_hosts(global, &sources);
+                super::staging::guard(global, &job_client(&client, &first.job), &mut sources, Default::default()).await?;
             }
             super::generated::Secrets::of(&client, &sources).create().await?.into_iter().for_each(output::line);
             submit_all(&client, sources, args).await

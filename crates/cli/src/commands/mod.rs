@@ -57,6 +57,7 @@ mod service;
 mod short_form;
 mod source;
 mod stage;
+mod staging;
 mod status;
 mod tenancy;
 mod top;

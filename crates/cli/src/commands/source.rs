@@ -30,6 +30,8 @@ pub(super) struct Source {
     pub(super) app: Option<String>,
     /// The namespace that the file gives the job, if a stage has replaced it.
     pub(super) unstaged_namespace: String,
+    /// In a stage, the values of `stages.secrets`.
+    pub(super) stage_secrets: floe_model::StringMap,
     pub(super) submission: Option<JobSubmission>,
     pub(super) directives: Directives,
     /// Whether Nix built the job, so that it may refer to store paths that the cluster lacks.
@@ -146,12 +148,28 @@ pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<Buil
     if let Some(stage) = &global.stage {
         sources.iter_mut().for_each(|source| source.unstaged_namespace = source.job.namespace.to_string());
         check_stage(&sources)?;
+        apply_stage_values(&mut sources)?;
         let mut jobs: Vec<_> = sources.iter_mut().map(|source| &mut source.job).collect();
         floe_model::stage::apply_to_app(app.as_deref(), stage, &mut jobs).map_err(|reason| anyhow!(reason))?;
         // Run again from the web UI, the file would have the original's host names and volumes.
         sources.iter_mut().for_each(|source| source.submission = None);
     }
+    super::generated::share_keys(&mut sources);
     select(sources, &args.jobs)
+}
+
+/// Gives the jobs the values of their `stages` blocks.
+fn apply_stage_values(sources: &mut [Source]) -> anyhow::Result<()> {
+    for Source { job, directives, stage_secrets, .. } in sources {
+        job.task_groups.iter_mut().flat_map(|group| &mut group.tasks).for_each(|task| task.env.extend(directives.stages.env.clone()));
+        stage_secrets.clone_from(&directives.stages.secrets);
+        let used: BTreeSet<_> = floe_admission::used_keys(job, &Default::default()).into_values().flatten().collect();
+        // A program of the short form may replace a secret in its own `env`.
+        if let Some(name) = stage_secrets.keys().find(|name| !used.contains(*name) && directives.origin.is_none()) {
+            bail!("job {:?}: stages.secrets has {name}, but the job reads no such key of a secret block", job.id);
+        }
+    }
+    Ok(())
 }
 
 /// Reads all jobs of a file, dependencies first. Refuses a file that needs real Nix.
@@ -242,6 +260,7 @@ impl<'a> SourceFile<'a> {
         floe_model::release::dependencies_first(parsed.jobs)
             .into_iter()
             .map(|job| Source {
+                stage_secrets: Default::default(),
                 unstaged_namespace: String::new(),
                 directives: parsed.directives.remove(&job.key()).unwrap_or_default(),
                 job,

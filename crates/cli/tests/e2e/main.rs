@@ -44,6 +44,7 @@ mod bootstrap;
 mod certificate_expiry;
 mod checks;
 mod child_jobs;
+mod closed_apps;
 mod cluster;
 mod cluster_add;
 mod cluster_flake;

@@ -167,7 +167,7 @@ fn parsed(name: &str, text: &str) -> String {
 #[test]
 fn an_app_in_the_short_form_has_the_same_jobs_with_nix() {
     let (nix, samples) = (Evaluator::new(), repository().join("formats/apps"));
-    for name in ["changed", "django", "exclusive", "failover", "least", "mariadb"] {
+    for name in ["changed", "django", "exclusive", "failover", "least", "mariadb", "stages"] {
         let file = samples.join(format!("{name}.nix"));
         assert_eq!(parsed("a.json", &stdout(&nix.render(&file))), parsed("a.nix", &fs::read_to_string(&file).unwrap()), "{name}");
     }

@@ -50,9 +50,6 @@ async fn connect(
         network.attach_none(id).await
     };
     let mut attachment = attached.map_err(|e| floe_errors::chain(&e))?;
-    if host.config.network.isolate {
-        network.set_zones(vec![zone(alloc)]).await.map_err(|e| floe_errors::chain(&e))?;
-    }
     let private: Vec<u16> = floe_model::service::connect::private_ports(alloc).into_iter().collect();
     if !private.is_empty() {
         let netns = attachment.netns.clone();
@@ -67,11 +64,6 @@ async fn connect(
     }
     attachment.cni = cni::attach(host, alloc, &attachment).await?.map(Box::new);
     Ok(attachment)
-}
-
-/// The allocation's attachment ID and isolation zone.
-pub(crate) fn zone(alloc: &Allocation) -> (String, String) {
-    (alloc.id.to_string(), alloc.namespace.to_string())
 }
 
 /// Builds the network status from the addresses of the first interface and the list of CNI interfaces.

@@ -6,18 +6,34 @@
 mod address_wait;
 mod attach;
 mod cni;
+mod filter;
 pub(crate) mod ipv6;
 mod port_maps;
+mod refusals;
 
 pub(crate) use address_wait::wait_for_addresses;
-pub(crate) use attach::{attach, detach, status, zone};
-
+pub(crate) use attach::{attach, detach, status};
+pub(crate) use filter::PacketFilter;
 pub(crate) use port_maps::{port_maps, restrict_wildcards};
 
-use crate::{config::ClientConfig, host::Host, host_networks::ResolvedNetworks, interfaces::uplink, registry::Registry};
-use floe_model::{Node, container_network::TASK_BRIDGE, host_network::NETWORK_PROBLEMS};
+use crate::{
+    config::ClientConfig,
+    host::Host,
+    host_networks::ResolvedNetworks,
+    interfaces::{reachable_addresses, uplink},
+    registry::Registry,
+};
+use floe_model::{
+    Node,
+    container_network::TASK_BRIDGE,
+    host_network::NETWORK_PROBLEMS,
+    network_policy::{ADDRESSES_ATTRIBUTE, REFUSED_ATTRIBUTE},
+};
 use floe_network::{AttachRequest, Network};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio_util::sync::CancellationToken;
 
 /// The time between checks, which bounds the outage after a firewall reload.
@@ -28,6 +44,7 @@ const CHECKS_PER_ADDRESS_SCAN: u64 = 5;
 /// Writes the host networks and any problems into a node that is about to register. `bridge_error` says why `network` is missing.
 pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>, bridge_error: Option<&str>, node: &mut Node) {
     config.host_networks.write_into(&config.host_networks.resolve(&config.network.bridge), node);
+    node.attributes.insert(ADDRESSES_ATTRIBUTE.to_owned(), reachable_addresses(&config.network.bridge));
     let mut problems = bridge_error.map(|reason| format!("{reason}; restart the agent after fixing this")).unwrap_or_default();
     if let Some(network) = network {
         if let Ok(networks) = cni::scan(config).await {
@@ -42,18 +59,21 @@ pub(crate) async fn fingerprint(config: &ClientConfig, network: Option<&Network>
 }
 
 /// Runs until `stop` is cancelled. `service_problem` is reported together with the network problems.
-pub(crate) async fn monitor(host: Arc<Host>, registry: Registry, service_problem: Option<String>, stop: CancellationToken) {
+pub(crate) async fn monitor(filter: Arc<PacketFilter>, registry: Registry, service_problem: Option<String>, stop: CancellationToken) {
+    let host = filter.host.clone();
     let orphans = cni::release_orphans(&host, |id| registry.get(id).is_some_and(|entry| !entry.runner.is_finished()));
-    stop.run_until_cancelled(futures::future::join(orphans, run(&host, &registry, service_problem))).await;
+    stop.run_until_cancelled(futures::future::join(orphans, run(&filter, &registry, service_problem))).await;
 }
 
-async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<String>) {
+async fn run(filter: &PacketFilter, registry: &Registry, service_problem: Option<String>) {
+    let (host, mut refusals) = (&filter.host, refusals::Refusals::default());
     let (mut resolved, mut interfaces) = (ResolvedNetworks::new(), Vec::new());
     let mut update_ports_until = 0;
     for check in 0..u64::MAX {
         if check % CHECKS_PER_ADDRESS_SCAN == 0
-            && let Some((found, default)) = scan(host.clone()).await
+            && let Some((found, default, addresses)) = scan(host.clone()).await
         {
+            set_attribute(host, ADDRESSES_ATTRIBUTE, Some(addresses));
             if found != resolved {
                 set_host_networks(host, &found);
                 // Update the port maps in the next check too, to catch allocations that are being attached with the old address right now.
@@ -64,7 +84,12 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
         }
         if let Some(network) = &host.network {
             let mut problems = maintain(network, &interfaces).await;
-            problems.extend(service_problem.clone());
+            problems.extend(service_problem.clone().into_iter().chain(filter.problem().await));
+            match network.refused_connections().await {
+                Ok(seen) => set_attribute(host, REFUSED_ATTRIBUTE, refusals.update(seen, filter.is_enforced(), Instant::now())),
+                // Expected while a firewall is reloaded.
+                Err(error) => tracing::debug!(error = %floe_errors::chain(&error), "failed to read the refused connections"),
+            }
             if check <= update_ports_until
                 && let Err(problem) = update_port_maps(network, registry, &host.node()).await
             {
@@ -80,9 +105,22 @@ async fn run(host: &Arc<Host>, registry: &Registry, service_problem: Option<Stri
     }
 }
 
-/// Resolves the host networks and finds the default route's interface.
-async fn scan(host: Arc<Host>) -> Option<(ResolvedNetworks, Option<String>)> {
-    let read = move || (host.config.host_networks.resolve(&host.config.network.bridge), uplink());
+fn set_attribute(host: &Host, name: &str, value: Option<String>) {
+    if host.node().attributes.get(name) != value.as_ref() {
+        host.node.send_modify(|node| {
+            let attributes = &mut Arc::make_mut(node).attributes;
+            attributes.remove(name);
+            attributes.extend(value.map(|value| (name.to_owned(), value)));
+        });
+    }
+}
+
+/// Resolves the host networks, finds the default route's interface, and lists the node's addresses.
+async fn scan(host: Arc<Host>) -> Option<(ResolvedNetworks, Option<String>, String)> {
+    let read = move || {
+        let bridge = &host.config.network.bridge;
+        (host.config.host_networks.resolve(bridge), uplink(), reachable_addresses(bridge))
+    };
     floe_node::spawn_blocking(read).await.ok()
 }
 

@@ -34,7 +34,7 @@ pub(super) struct SavedState {
     pub(super) allocs: Vec<Allocation>,
     pub(super) archived: BTreeMap<AllocId, Archived>,
     handles: BTreeMap<AllocId, BTreeMap<String, TaskHandle>>,
-    networks: BTreeMap<AllocId, Attachment>,
+    pub(super) networks: BTreeMap<AllocId, Attachment>,
     statuses: BTreeMap<AllocId, floe_model::alloc::AllocUpdate>,
     rendered: BTreeMap<AllocId, BTreeMap<String, RenderRecord>>,
     pub(super) volumes: BTreeMap<VolumeId, DynamicVolume>,
@@ -153,9 +153,6 @@ pub(super) async fn open_network(config: &ClientConfig, saved: &SavedState) -> (
     let known = crate::networking::restrict_wildcards(known, config);
     match Network::open(config.network.clone(), &known).await {
         Ok((network, report)) => {
-            if let Err(error) = network.set_zones(saved.allocs.iter().map(crate::networking::zone).collect()).await {
-                tracing::error!(error = %floe_errors::chain(&error), "failed to isolate namespaces on the bridge");
-            }
             let lost_networks = report.broken.iter().map(|b| b.id.clone()).collect();
             (Some(network), None, lost_networks)
         }

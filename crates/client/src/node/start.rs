@@ -101,15 +101,20 @@ impl Client {
         let cores = Cores::new(node.node_resources.cpu.reservable_cpu_cores.clone(), !config.reserve.cores.is_empty());
         let (node_id, node) = (node.id.clone(), watch::Sender::new(Arc::new(node)));
         let history = Arc::new(Recorder::new(paths.clone(), node.clone(), services.traffic.clone()));
-        let processes =
-            Arc::new(Processes { paths: paths.clone(), zygote: floe_runtime::Zygote::new(&config.exe, paths.shims()), cores, history });
+        let host = Arc::new(Host { config, paths: paths.clone(), node: node.clone(), network });
+        let attachment =
+            |alloc: &floe_model::Allocation| saved.networks.get(&alloc.id).filter(|_| !lost_networks.contains(alloc.id.as_str()));
+        let resumed = saved.allocs.iter().filter(|alloc| !saved.is_terminal(alloc)).map(|alloc| (alloc, attachment(alloc)));
+        let filter = networking::PacketFilter::restore(host.clone(), services.catalog.clone(), resumed.collect()).await;
+        let zygote = floe_runtime::Zygote::new(&host.config.exe, paths.shims());
+        let processes = Arc::new(Processes { paths: paths.clone(), zygote, cores, history, filter });
         let ledger = Arc::new(Ledger::open(data_dir.path(), host_volumes.subscribe(), node.clone()));
         let provisioner = Arc::new(Provisioner::new(dirs, node_id, host_volumes.clone(), Box::new(db.clone()), ledger.clone()));
         let components = Arc::new(Components {
-            csi: Arc::new(Csi::new(&config.network.netns_dir, link.clone(), node.clone(), paths.clone())),
-            archive: watch::Sender::new(config.archive.clone()),
-            writers: Writers::new(node.clone()),
-            host: Arc::new(Host { config, paths, node, network }),
+            csi: Arc::new(Csi::new(&host.config.network.netns_dir, link.clone(), node.clone(), paths)),
+            archive: watch::Sender::new(host.config.archive.clone()),
+            writers: Writers::new(node),
+            host,
             db,
             link,
             reporter: Reporter::default(),
@@ -251,11 +256,12 @@ impl Inner {
     fn spawn_networking(&self, services: floe_services::Background) {
         let Inner { components, registry, tasks, stop, .. } = self;
         tasks.spawn(Work::Reported("network monitor").supervise(networking::monitor(
-            components.host.clone(),
+            components.processes.filter.clone(),
             registry.clone(),
             services.problem.clone(),
             stop.clone(),
         )));
+        self.spawn(Work::Essential("packet filter"), components.processes.filter.clone().follow());
         let (failures, failures_rx) = mpsc::channel(1);
         self.spawn(Work::Reported("Consul failures"), report_registration_failures(failures_rx, registry.clone()));
         services.start(&components.host.node, self.registered.subscribe(), failures, (tasks, stop));

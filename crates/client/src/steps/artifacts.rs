@@ -22,7 +22,7 @@ use crate::{
 };
 use fetcher::{Fetcher, host_path};
 use floe_artifacts::{Artifact, FetchMode, FetchRequest, OUTPUT_DIR, Outcome};
-use floe_model::{AllocId, Allocation, StringMap, artifact::strip_credentials, task::TaskArtifact};
+use floe_model::{Allocation, StringMap, artifact::strip_credentials, task::TaskArtifact};
 use floe_node::{crash, paths::fetcher_id};
 use floe_runtime::Driver;
 use floe_tasks::env::TaskEnv;
@@ -48,7 +48,7 @@ pub(super) struct Artifacts {
 
 impl Step for Artifacts {
     fn prefetch<'a>(&'a self, alloc: &'a Allocation, task: &'a ResolvedTask<'_>, events: &'a mpsc::Sender<Event>) -> TaskHook<'a> {
-        Box::pin(async move { self.prefetch_artifacts(&alloc.id, task, events).await.map_err(LaunchFailure::Download) })
+        Box::pin(async move { self.prefetch_artifacts(alloc, task, events).await.map_err(LaunchFailure::Download) })
     }
 
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
@@ -80,11 +80,11 @@ impl Artifacts {
     /// Downloads a task's artifacts ahead of its start.
     async fn prefetch_artifacts(
         &self,
-        alloc: &AllocId,
+        alloc: &Allocation,
         resolved: &ResolvedTask<'_>,
         events: &mpsc::Sender<Event>,
     ) -> Result<(), LaunchError> {
-        let (task, id) = (resolved.task, fetcher_id(alloc, &resolved.task.name));
+        let (task, id) = (resolved.task, fetcher_id(&alloc.id, &resolved.task.name));
         // Artifacts may refer to secrets and tokens, which the task gets only when it starts.
         if task.artifacts.is_empty() || task.needs_credentials() || self.prefetched.lock().contains_key(&id) {
             return Ok(());
@@ -93,7 +93,7 @@ impl Artifacts {
         let failed = |message: String| LaunchError { message, fatal: false };
         let wanted: Vec<Artifact> = task.artifacts.iter().enumerate().map(|(number, a)| interpolate(number, a, &resolved.env)).collect();
         let outcome = self
-            .run_fetcher(id.clone(), self.host.paths.prefetched().join(&id), wanted.clone())
+            .run_fetcher(alloc, id.clone(), self.host.paths.prefetched().join(&id), wanted.clone())
             .await
             .map_err(fetch_error)
             .map_err(failed)?;
@@ -129,16 +129,17 @@ impl Artifacts {
         }
         send(events, Event::Downloading(task.clone())).await;
         let (staging_dir, wanted) = (private.join("fetch"), missing.iter().map(|m| m.artifact.clone()).collect());
-        let outcome = self.run_fetcher(id, staging_dir.clone(), wanted).await;
+        let outcome = self.run_fetcher(alloc, id, staging_dir.clone(), wanted).await;
         install(missing, staging_dir, outcome).await
     }
 
     /// Runs a fetcher that downloads the artifacts into `staging_dir`.
-    async fn run_fetcher(&self, id: String, staging_dir: PathBuf, artifacts: Vec<Artifact>) -> Result<Outcome, String> {
+    async fn run_fetcher(&self, alloc: &Allocation, id: String, staging_dir: PathBuf, artifacts: Vec<Artifact>) -> Result<Outcome, String> {
         let settings = &self.host.config.artifacts;
         let dirs = settings.file_dirs.iter().map(|f| f.to_string_lossy().into_owned()).collect();
         let fetcher = Fetcher {
             id,
+            alloc: alloc.clone(),
             staging_dir,
             request: FetchRequest { limits: settings.limits.clone(), folders: dirs, artifacts },
             host: self.host.clone(),

@@ -39,6 +39,7 @@ mod volume_files;
 
 pub(crate) use images::{inspect_image, kept as image_files, remove_scratch, stray::check_restart as check_database_restart};
 pub(crate) use network_volumes::unmount_orphaned_shares;
+pub(crate) use scratch::setup as scratch_setup;
 pub(crate) use step::{Cleanup, Launch, Preparation, Restoration, Step};
 
 use crate::components::Components;
@@ -92,7 +93,7 @@ impl Steps {
             Box::new(shims::Shims { host: host.clone(), db: db.clone() }),
             // For the allocation. These come last so that its ports and addresses are released first, before any slow disk work.
             Box::new(dirs::Dirs { host: host.clone() }),
-            Box::new(network::Network { host: host.clone(), db: db.clone(), dns: services.dns.clone() }),
+            Box::new(network::Network { host: host.clone(), db: db.clone(), filter: processes.filter.clone(), dns: services.dns.clone() }),
             Box::new(dns_client::DnsRegistration::new(services.dns.clone())),
             Box::new(upstreams::Upstreams::new(services.connect.clone())),
             Box::new(sticky_disk::StickyDisk { host: host.clone(), link: link.clone(), dirs_lock: dirs_lock.clone() }),

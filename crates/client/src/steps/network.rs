@@ -1,4 +1,4 @@
-//! Gives an allocation its network namespace, with the bridge and CNI interfaces and the port maps.
+//! Gives an allocation its network namespace, with the bridge and CNI interfaces, the port maps and the packet filter.
 
 use super::step::{Cleanup, Hook, Preparation, Restoration, Step};
 use crate::{
@@ -14,14 +14,16 @@ use std::sync::Arc;
 pub(super) struct Network {
     pub(super) host: Arc<Host>,
     pub(super) db: Db,
+    pub(super) filter: Arc<networking::PacketFilter>,
     pub(super) dns: Arc<floe_services::dns::Dns>,
 }
 
 impl Step for Network {
     fn prepare<'a>(&'a self, preparation: &'a mut Preparation) -> Hook<'a, Result<(), String>> {
         Box::pin(async move {
-            preparation.attachment =
-                networking::attach(&self.host, &preparation.alloc, self.dns.former_address(&preparation.alloc)).await?;
+            // A stopped allocation starts no task, and its namespace may be gone.
+            preparation.stopped.run_until_cancelled(self.filter.wait_for_policy(&preparation.alloc)).await.transpose()?;
+            preparation.attachment = self.attach(&preparation.alloc).await?;
             crash::point("start: the network is made");
             preparation
                 .changes
@@ -47,6 +49,7 @@ impl Step for Network {
 
     fn clean_up<'a>(&'a self, cleanup: &'a mut Cleanup) -> Hook<'a> {
         Box::pin(async move {
+            self.filter.remove(&cleanup.alloc);
             if let Err(error) = networking::detach(&self.host, &cleanup.alloc).await {
                 tracing::warn!(alloc = %cleanup.alloc, %error, "failed to release the network; it will be removed when the agent restarts");
             }
@@ -57,8 +60,13 @@ impl Step for Network {
 }
 
 impl Network {
-    async fn reconnect(&self, alloc: &Allocation) -> Result<Option<Attachment>, String> {
+    async fn attach(&self, alloc: &Allocation) -> Result<Option<Attachment>, String> {
         let attachment = networking::attach(&self.host, alloc, self.dns.former_address(alloc)).await?;
+        self.filter.add(alloc, attachment.as_ref()).await.map(|()| attachment)
+    }
+
+    async fn reconnect(&self, alloc: &Allocation) -> Result<Option<Attachment>, String> {
+        let attachment = self.attach(alloc).await?;
         if let Some(attachment) = &attachment {
             self.db.write(vec![Change::Network(alloc.id.clone(), attachment.clone())]).await.map_err(|e| e.to_string())?;
         }

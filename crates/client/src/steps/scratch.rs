@@ -23,7 +23,7 @@ pub(super) struct Scratch {
 }
 
 /// `None` unless this is the allocation of a scratch job.
-pub(super) fn setup(alloc: &Allocation) -> Option<ScratchSetup> {
+pub(crate) fn setup(alloc: &Allocation) -> Option<ScratchSetup> {
     serde_json::from_str(alloc.job.as_ref().filter(|job| job.scratch_operation().is_some())?.meta.get(SETUP_KEY)?).ok()
 }
 

@@ -23,6 +23,7 @@ pub(crate) struct Processes {
     pub(crate) zygote: Zygote,
     pub(crate) cores: Cores,
     pub(crate) history: Arc<Recorder>,
+    pub(crate) filter: Arc<crate::networking::PacketFilter>,
 }
 
 impl Processes {
@@ -42,10 +43,7 @@ impl Processes {
     fn spawn_shim(&self, task: &str, alloc: &Allocation, spec: &TaskSpec) -> Result<Launched, LaunchError> {
         let (dir, started) = (self.paths.shim(&alloc.id, task), clock::now());
         crash::point("start: before the shim");
-        let handle = floe_runtime::spawn(spec, &dir, &self.zygote).map_err(|error| LaunchError {
-            fatal: matches!(error, SpawnError::Spec(_) | SpawnError::Task(_)),
-            message: floe_errors::chain(&error),
-        })?;
+        let handle = self.start_filtered(alloc, spec, &dir)?;
         crash::point("start: the shim runs");
         match floe_runtime::reattach(&handle) {
             Ok(Attached::Running(process)) => {
@@ -60,6 +58,19 @@ impl Processes {
             Ok(Attached::Lost { reason }) => Ok(exited(lost(reason))),
             Err(error) => Err(LaunchError { message: floe_errors::chain(&error), fatal: false }),
         }
+    }
+
+    /// Starts the shim of one of the allocation's processes. In the node's network, the filter knows it by its cgroup. Blocks.
+    pub(crate) fn start_filtered(&self, alloc: &Allocation, spec: &TaskSpec, dir: &Path) -> Result<TaskHandle, LaunchError> {
+        let failed = |error: SpawnError| LaunchError {
+            fatal: matches!(error, SpawnError::Spec(_) | SpawnError::Task(_)),
+            message: floe_errors::chain(&error),
+        };
+        if spec.netns.is_none() {
+            floe_runtime::clear(spec, dir).map_err(failed)?;
+            self.filter.add_cgroup(alloc, &spec.id).map_err(|message| LaunchError { message, fatal: false })?;
+        }
+        floe_runtime::spawn(spec, dir, &self.zygote).map_err(failed)
     }
 
     /// Records the cores of a task that a previous agent started, and follows its usage.

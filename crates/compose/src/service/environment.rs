@@ -70,9 +70,6 @@ impl Service<'_> {
             }
             return Ok(());
         };
-        if let Some(stage) = stage.filter(|_| source.overrides.is_none() && source.name == name) {
-            self.out.note(&place, format!("there is no {name}.{stage}, so the stage gets all values of {name}"));
-        }
         variables.read(&source, &outer, is_raw, self.out)
     }
 

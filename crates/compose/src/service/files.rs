@@ -8,6 +8,7 @@ use crate::{
     project::Content,
     secret,
 };
+use floe_model::stage::ALL_STAGES_SUFFIX;
 
 /// The most text that one mount may add to a job.
 const MAX_MOUNT_BYTES: usize = 256 << 10;
@@ -92,8 +93,20 @@ impl Service<'_> {
         if !input.options.stores_secrets {
             return Some(Item::File(path.to_owned()));
         }
-        let staged = input.stage.map(|stage| format!("{path}.{stage}")).filter(|own| !matches!(input.files.read(own), Ok(Entry::Missing)));
-        self.text_file(staged.as_deref().unwrap_or(path), place).map(|file| Item::Value(file.text))
+        let own = self.secret_path(path, place)?;
+        self.text_file(&own, place).map(|file| Item::Value(file.text))
+    }
+
+    /// The file that has a secret for this deploy. A stage must have one of its own.
+    fn secret_path(&mut self, path: &str, place: &str) -> Option<String> {
+        let input = self.project.input;
+        let Some(stage) = input.stage else { return Some(path.to_owned()) };
+        let own = crate::stage_files(path, input.stage).find(|own| !matches!(input.files.read(own), Ok(Entry::Missing)));
+        if own.is_none() {
+            let advice = format!("write {path}.{stage}, or for all stages {path}.{ALL_STAGES_SUFFIX}");
+            self.out.refuse(place, format!("the stage would get production's secret {path}; {advice}"));
+        }
+        own
     }
 
     fn text_file(&mut self, path: &str, place: &str) -> Option<File> {
@@ -134,7 +147,11 @@ impl Service<'_> {
 
     /// Adds a template for a file and returns its destination, or reports the key at `place` as not carried over.
     pub(super) fn file_template(&mut self, path: &str, place: &str, ownership: &Ownership) -> Option<String> {
-        let file = self.text_file(path, place)?;
+        let mut file = self.text_file(path, place)?;
+        if file.is_secret() && self.project.input.stage.is_some() {
+            let own = self.secret_path(path, place)?;
+            file.text = self.text_file(&own, place)?.text;
+        }
         let destination = self.destination(if file.is_secret() { "secrets" } else { "local" }, file.name());
         self.add_file(&file, &destination, ownership);
         Some(destination)

@@ -220,8 +220,14 @@ impl Service<'_> {
             copy.excluded.iter().all(|rest| rest != ".env")
                 && matches!(self.project.input.files.read(&join(path, ".env")), Ok(Entry::File { .. }))
         };
-        if copy.as_ref().filter(has_env_file).is_some() {
-            self.out.note(&mount.path, "its .env is copied too, unencrypted and also to stages; x-floe.exclude leaves it out");
+        let has_env_file = copy.as_ref().is_some_and(|copy| has_env_file(&copy));
+        if self.project.input.stage.is_some() && (has_env_file || (copy.is_some() && path.rsplit('/').next() == Some(".env"))) {
+            self.out.refuse(
+                &mount.path,
+                "the stage would get production's .env in this mount; leave it out with x-floe.exclude, or mount it read-only",
+            );
+        } else if has_env_file {
+            self.out.note(&mount.path, "its .env is copied too, unencrypted; x-floe.exclude leaves it out");
         }
         let files = copy.as_ref().map(|copy| self.project.pinned(&copy.reference()));
         self.out.copies.extend(copy.filter(|copy| !self.out.copies.contains(copy)));

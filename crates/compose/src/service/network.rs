@@ -8,7 +8,7 @@ use crate::{
     project::label,
     routes::Route,
 };
-use floe_model::container::compose::LOOPBACK_NETWORK;
+use floe_model::{container::compose::LOOPBACK_NETWORK, network_policy::ALLOW_FROM_KEY};
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
 /// Where a service with `x-floe.failover` listens, unless it names a port.
@@ -33,8 +33,8 @@ pub(super) struct Port {
 }
 
 impl Service<'_> {
-    /// Adds the network, the host names, and the catalog entries for callers outside the project.
-    pub(super) fn network(&mut self, check: Option<Block>) -> Result<(), Error> {
+    /// Adds the network, the host names, and the catalog entries for callers outside the project. `allow_from` has the other apps among those.
+    pub(super) fn network(&mut self, check: Option<Block>, allow_from: &[String]) -> Result<(), Error> {
         match self.fields.take("network_mode") {
             Some(node) if ["host", "none", "bridge"].contains(&node.str()?) => node.str()?.clone_into(&mut self.group.mode),
             Some(node) if node.str()? != "default" => {
@@ -87,6 +87,9 @@ impl Service<'_> {
             .with("interval", string("10s"))
             .with("timeout", string("2s"));
         let mut check = check.or((!entries.is_empty()).then_some(listens));
+        if !allow_from.is_empty() && entries.is_empty() {
+            self.offer_to_other_apps(first_port, targets.first().copied())?;
+        }
         let published = self.group.ports.iter().skip(first_port).find(|port| port.host_network.as_deref() != Some(LOOPBACK_NETWORK));
         entries.extend(entries.is_empty().then(|| match (published, targets.first()) {
             (Some(port), _) => Block::new("service").with("port", string(&port.label)),
@@ -97,10 +100,26 @@ impl Service<'_> {
             let suffix = if number == 1 { String::new() } else { format!("-route-{number}") };
             entry.set("name", string(&label(&format!("{}-{}{suffix}", label(&self.project.name), self.name))));
             check.take().into_iter().for_each(|check| entry.push(check));
+            entry.push(Block::map(
+                "meta",
+                Vec::from_iter((!allow_from.is_empty()).then(|| (ALLOW_FROM_KEY.to_owned(), string(&allow_from.join(","))))),
+            ));
             self.group.block.push(entry.with("task", string(&self.outline.task)));
         }
         if self.out.is_spread && is_bridged && !self.outline.is_one_shot {
             self.offer_to_peers(&exposed);
+        }
+        Ok(())
+    }
+
+    /// Gives the service a port of the node, unless it publishes one, because the other apps may run on other nodes.
+    fn offer_to_other_apps(&mut self, first_port: usize, target: Option<u16>) -> Result<(), Error> {
+        let path = format!("{}.x-floe.allow_from", self.fields.path);
+        if self.group.ports.iter().skip(first_port).all(|port| port.host_network.as_deref() == Some(LOOPBACK_NETWORK)) {
+            let target = target.ok_or_else(|| Error::new(&path, "no port of the service is known; list it under expose"))?;
+            let published = (self.group.mode == "host").then_some(target);
+            Port { label: format!("port_{target}"), published, target, protocol: "tcp", host_network: None }
+                .add_to(&mut self.group.ports, &path)?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use crate::{
     hcl::{Block, config_string, list, string},
     project::{MAX_LABEL_BYTES, label},
 };
-use floe_model::container::compose::{PEER_SERVICE_PREFIX, PeerName};
+use floe_model::container::compose::{PEER_PORT_PREFIX, PEER_SERVICE_PREFIX, PeerName};
 use std::collections::BTreeSet;
 
 /// Each port is a catalog entry of every instance.
@@ -32,7 +32,7 @@ impl Service<'_> {
         let tags: Vec<_> =
             networks.flat_map(|(network, names)| names.iter().map(move |name| PeerName::tag(&project.name, network, name))).collect();
         for target in ports {
-            let label = format!("peer_{target}");
+            let label = format!("{PEER_PORT_PREFIX}{target}");
             if self.group.ports.iter().all(|port| port.label != label) {
                 let entry = Block::new("service").with("name", string(&name)).with("port", string(&label));
                 let entry = entry.with("tags", list(tags.iter().map(|tag| config_string(tag))));

@@ -12,6 +12,9 @@ use serde_json::{Value, json};
 /// Prefixes of the interfaces that container engines and VPNs create.
 const VIRTUAL_INTERFACES: [&str; 9] = ["docker", "br-", "podman", "cni", "virbr", "floe", "nomad", "tailscale", "wg"];
 
+/// Outside 10.0.0.0/16, which Hetzner proposes for a private network.
+const FIRST_TUNNEL_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 1);
+
 /// The kind of a machine at Hetzner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Platform {
@@ -81,6 +84,28 @@ pub fn entry(hardware: &Hardware, options: &EntryOptions<'_>) -> Result<Vec<(&'s
     Ok(entry)
 }
 
+/// The tunnel address that a new host at `address` needs, so that no traffic between hosts crosses public addresses unencrypted. `peers` has
+/// the address and the tunnel address of each other host. A first host gets one too, because moving a running cluster takes two rounds.
+///
+/// # Errors
+/// If the other hosts have no tunnels, and would need them.
+pub fn tunnel_address(address: &str, peers: &[(&str, Option<&str>)]) -> Result<Option<Ipv4Addr>, String> {
+    let is_public = |address: &str| address.parse().is_ok_and(is_public);
+    if peers.iter().all(|(_, tunnel)| tunnel.is_none()) {
+        return match peers.iter().map(|(own, _)| *own).chain([address]).find(|own| is_public(own)) {
+            Some(public) if !peers.is_empty() => Err(format!(
+                "traffic between the hosts would use the public address {public}, unencrypted: attach them to a private network, or first give \
+                 the other hosts WireGuard, as \"Deploying on NixOS\" in the manual describes"
+            )),
+            public => Ok(public.map(|_| FIRST_TUNNEL_ADDRESS)),
+        };
+    }
+    let highest = peers.iter().filter_map(|(_, tunnel)| tunnel.and_then(|own| own.parse::<Ipv4Addr>().ok())).max();
+    let next =
+        highest.and_then(|own| own.to_bits().checked_add(1)).ok_or("the hosts' tunnel addresses are not IPv4: add this one's yourself")?;
+    Ok(Some(next.into()))
+}
+
 /// `ips` has IPv4 addresses first.
 fn cluster_address(ips: &[IpAddr], public: Option<&str>, options: &EntryOptions<'_>) -> Result<String, String> {
     let mut private: Vec<IpAddr> = ips.iter().copied().filter(|ip| is_private(*ip)).collect();
@@ -98,7 +123,7 @@ fn cluster_address(ips: &[IpAddr], public: Option<&str>, options: &EntryOptions<
         }
         (None, [], _) => Err(format!(
             "the machine has no private address: attach it to the private network, or set -ip (with -vlan for a vSwitch){}",
-            public.map(|ip| format!(". To use the public network, set -ip {ip}")).unwrap_or_default()
+            public.map(|ip| format!(". To use the public network with WireGuard, set -ip {ip}")).unwrap_or_default()
         )),
         (None, several, _) => Err(format!(
             "the machine has several private addresses: set -ip to one of {}",

@@ -9,7 +9,7 @@ mod requirements;
 
 pub use capacity::{BuildResources, check_build, check_space};
 pub use disks::{DiskReport, disk_report};
-pub use entry::{EntryOptions, Platform, entry};
+pub use entry::{EntryOptions, Platform, entry, tunnel_address};
 pub use hardware::{Address, Device, Disk, Hardware};
 pub use preflight::{Findings, PERSISTENT_PATHS, check, check_installer, placeholders};
 pub use requirements::{LayoutDisk, LayoutPartition, Mount, Requirements};

@@ -291,3 +291,18 @@ fn a_small_server_compiles_with_swap_or_is_refused() {
     }
     assert_eq!(resources(&server(16_000_000, "ext4", "100%").installed().with(|c| c.hardware.available_memory_bytes = 2 << 30)).0, 8);
 }
+
+#[test]
+fn no_two_hosts_talk_over_public_addresses_without_a_tunnel() {
+    let tunnel =
+        |own, peers: &[(&str, Option<&str>)]| floe_inventory::machine::tunnel_address(own, peers).map(|ip| ip.map(|ip| ip.to_string()));
+    assert_eq!(tunnel("10.0.0.2", &[("10.0.0.1", None)]), Ok(None));
+    assert_eq!(tunnel("203.0.113.2", &[]), Ok(Some("10.90.0.1".to_owned())));
+    assert_eq!(
+        tunnel("10.0.0.2", &[("203.0.113.1", Some("10.7.0.9")), ("203.0.113.3", Some("10.7.0.2"))]),
+        Ok(Some("10.7.0.10".to_owned()))
+    );
+    for (own, peer) in [("203.0.113.2", "203.0.113.1"), ("203.0.113.2", "10.0.0.1"), ("10.0.0.2", "203.0.113.1")] {
+        assert!(tunnel(own, &[(peer, None)]).unwrap_err().contains("unencrypted"));
+    }
+}

@@ -67,8 +67,8 @@ fn full_body(schema: &Schema, budget: &Budget) -> Body {
             Label::None => Vec::new(),
             Label::Key(_) | Label::Unique(_) => vec![tree::Label { text: "cpu".into(), at: AT }],
         };
-        // Skip job-level tasks: each would become a group whose name is already taken.
-        if child.wire != "~tasks" {
+        // Skip job-level tasks: each would become a group whose name is already taken. `stages` is no part of the model.
+        if !["~tasks", super::STAGES_KEY].contains(&child.wire) {
             body.blocks.push(Block { kind: child.name.into(), kind_at: AT, labels, body: full_body(child.schema, budget) });
         }
     }

@@ -14,7 +14,8 @@ use crate::convert::{FinishContext, Output};
 
 /// The app that a file or a job names.
 pub(crate) const APP_KEY: &str = "~app";
-/// The temporary JSON keys of `upgrade_from` and `generate`, which the CLI carries out.
+/// The temporary JSON keys of `stages`, `upgrade_from` and `generate`, which the CLI carries out.
+pub(crate) const STAGES_KEY: &str = "~stages";
 pub(crate) const UPGRADE_KEY: &str = "~upgrade_from";
 pub(crate) const GENERATE_KEY: &str = "~generate";
 
@@ -59,10 +60,22 @@ const CHILDREN: &[Child] = &[
     one("periodic", "Periodic", &PERIODIC),
     one("parameterized", "ParameterizedJob", &PARAMETERIZED),
     one("multiregion", "Multiregion", &MULTIREGION),
+    one("stages", STAGES_KEY, &STAGES),
     one("ui", "UI", &UI),
     one("vault", "~vault", &VAULT),
     Child { name: "secret", wire: "~secrets", cardinality: Cardinality::Many, label: Label::Unique("Name"), schema: &SECRET },
 ];
+
+static STAGES: Schema = Schema {
+    attrs: &[
+        attr("env", "Env", Kind::TextMap),
+        attr("secrets", "Secrets", Kind::TextMap),
+        attr("public", "Public", Kind::Bool),
+        attr("crons", "Crons", Kind::Bool),
+        attr("copy_redis", "CopyRedis", Kind::Bool),
+    ],
+    ..EMPTY
+};
 
 static PERIODIC: Schema = Schema {
     attrs: &[

@@ -18,7 +18,7 @@ pub(crate) mod tenancy;
 mod volume;
 
 pub(crate) use acl::ACL_POLICY_FILE;
-pub(crate) use job::{APP_KEY, GENERATE_KEY, JOB_FILE, UPGRADE_KEY};
+pub(crate) use job::{APP_KEY, GENERATE_KEY, JOB_FILE, STAGES_KEY, UPGRADE_KEY};
 pub(crate) use volume::HOST_VOLUME_FILE;
 
 use crate::convert::{FinishContext, Output};

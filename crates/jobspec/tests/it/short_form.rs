@@ -27,7 +27,9 @@ fn expansions_are_frozen_valid_and_the_same_in_the_long_form() {
         let converted = read(&to_nix(&long)).unwrap();
         let asked = |file: &BTreeMap<_, floe_jobspec::Directives>| {
             Vec::from_iter(
-                file.values().map(|own| (own.generated.clone(), own.upgrade_from.clone())).filter(|own| *own != Default::default()),
+                file.values()
+                    .map(|own| (own.generated.clone(), own.upgrade_from.clone(), own.stages.clone()))
+                    .filter(|own| *own != Default::default()),
             )
         };
         assert_eq!((&converted.jobs, asked(&converted.directives)), (&file.jobs, asked(&file.directives)), "{}", sample.display());
@@ -45,7 +47,7 @@ fn a_mistake_is_named_by_its_key_and_line() {
     for (line, expected) in [
         ("wbe.port = 80;", "app.wbe: unknown key: did you mean web?"),
         ("web = { port = 80; hostname = \"a\"; };", "app.web.hostname: unknown key: did you mean hostnames?"),
-        ("web.zzz = 1;", "app.web.zzz: unknown key: the keys are check, command, count"),
+        ("web.zzz = 1;", "app.web.zzz: unknown key: the keys are allow_from, check, command"),
         ("web.command = \"x\";", "app.web: port is missing"),
         ("web.port = \"80\";", "app.web.port: expected a number from 1 to 65535"),
         ("web = 80;", "app.web: expected a set with port"),

@@ -12,6 +12,8 @@ pub const MAX_KILL_TIMEOUT_ATTRIBUTE: &str = "floe.max_kill_timeout";
 pub const PEER_NAMES_ATTRIBUTE: &str = "floe.compose_peer_names";
 /// Starts the name of the catalog entry through which other nodes reach a service of a spread project.
 pub const PEER_SERVICE_PREFIX: &str = "compose-";
+/// Starts the label of a port that is on the node only for the other services of a spread project.
+pub const PEER_PORT_PREFIX: &str = "peer_";
 /// The host network of 127.0.0.1, unless the node defines one of this name.
 pub const LOOPBACK_NETWORK: &str = "loopback";
 /// The entry at the top of an image of files: the file or directory that is copied.

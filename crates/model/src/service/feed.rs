@@ -1,7 +1,7 @@
 //! The catalog feed: the stream of service instance updates that servers send to every node.
 
 use super::{CheckStatus, PROVIDER_CONSUL, Routing, ServiceRegistration, routes::Exposure};
-use crate::{AllocId, Namespace, NodeId};
+use crate::{AllocId, Namespace, NodeId, network_policy::PolicyUpdate};
 use std::net::IpAddr;
 
 /// The node attribute with the port of `client.consul_api`, if that is enabled.
@@ -72,6 +72,9 @@ wire! {
         /// Replaces the agents that DNS lists, as `nomad`, `nomad-client` and `consul`. They are not part of the version.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Agents" agents: Option<Vec<Instance>>,
+        /// Changes who may connect to whom. It is not part of the version either.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Policy" policy: Option<Box<PolicyUpdate>>,
     }
 }
 

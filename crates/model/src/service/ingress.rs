@@ -5,6 +5,8 @@ use crate::{Job, VariableKey, ids::DEFAULT_NAMESPACE};
 
 /// Node attribute: the HTTP port of an ingress node.
 pub const INGRESS_PORT: &str = "floe.ingress_http_port";
+/// Node attribute: its HTTPS port.
+pub const INGRESS_HTTPS_PORT: &str = "floe.ingress_https_port";
 /// The host name that every ingress node answers with 200 on its HTTP port, for health checks.
 pub const PROBE_HOST: &str = "probe.floe";
 /// Node attribute: why the node's proxy is not configured.

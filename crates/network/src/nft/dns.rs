@@ -32,8 +32,8 @@ pub(crate) fn write(table: Ruleset<'_>, gateway: Ipv4Addr, rules: &DnsRules) -> 
     requests.push(table.rule("local", vec![is_loopback_alias(), is_query(), identity_nat()]));
     // Set the source to the address that the task queried, because the server identifies the job namespace by the source address.
     requests.push(table.chain("leaving", "nat", InetHookNumber::PostRouting, PRIORITY_SOURCE_NAT - 1));
-    let from_resolver = vec![expr::load_original_destination(), expr::translate_address(End::Source)];
-    let queried_resolver = expr::address_is_in(expr::load_original_destination(), table.subnet);
+    let from_resolver = vec![expr::load_original_destination(V4), expr::translate_address(End::Source)];
+    let queried_resolver = expr::address_is_in(expr::load_original_destination(V4), table.subnet);
     requests.push(table.rule("leaving", vec![to(gateway), is_query(), queried_resolver, from_resolver]));
     if rules.port != DNS_PORT {
         requests.extend(rewrite_port(table, rules));

@@ -10,7 +10,7 @@ use netlink_packet_netfilter::nftables::{
 use super::request;
 use super::ruleset::{MAP_ALL_ADDRESSES, MAP_ONE_ADDRESS};
 use crate::attachment::{Port, Protocol};
-use crate::attributes::{attributes, find, netfilter_attributes};
+use crate::attributes::{NETFILTER_HEADER, attributes, find};
 use crate::netlink::Request;
 use crate::subnet::{IpFamily, from_octets, octets};
 
@@ -18,6 +18,8 @@ use crate::subnet::{IpFamily, from_octets, octets};
 pub(super) const ELEMENTS_PER_MESSAGE: usize = 256;
 /// The entry of an element's user data that `nft list` shows as its comment.
 const USER_DATA_COMMENT: u8 = 0;
+/// The attribute with the bytes of a key or a value.
+const VALUE: u16 = 1;
 
 /// One published port of one attachment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,18 +111,24 @@ pub(crate) fn dump_elements(family: IpFamily, table: &str) -> [Request; 2] {
 
 /// Parses one response message of [`dump_elements`] into owner, address and port.
 pub(crate) fn parse_elements(payload: &[u8]) -> Vec<(String, IpAddr, Port)> {
+    elements_in(payload.get(NETFILTER_HEADER..).unwrap_or_default()).filter_map(parse_element).collect()
+}
+
+/// The elements in the attributes of a listed set.
+pub(super) fn elements_in(body: &[u8]) -> impl Iterator<Item = &[u8]> {
     const ELEMENTS: u16 = 3;
-    let list = netfilter_attributes(payload).find(|(kind, _)| *kind == ELEMENTS);
-    let list = list.map(|(_, value)| value).unwrap_or_default();
-    attributes(list).filter_map(|(_, element)| parse_element(element)).collect()
+    attributes(find(body, ELEMENTS).unwrap_or_default()).map(|(_, element)| element)
+}
+
+pub(super) fn key_of(element: &[u8]) -> Option<&[u8]> {
+    const KEY: u16 = 1;
+    find(find(element, KEY)?, VALUE)
 }
 
 fn parse_element(element: &[u8]) -> Option<(String, IpAddr, Port)> {
-    const KEY: u16 = 1;
     const DATA: u16 = 2;
     const USER_DATA: u16 = 6;
-    const VALUE: u16 = 1;
-    let key = find(find(element, KEY)?, VALUE)?;
+    let key = key_of(element)?;
     let (address, &[to_high, to_low, _, _]) = find(find(element, DATA)?, VALUE)?.split_last_chunk::<4>()?;
     let (host_ip, &[protocol, _, _, _, high, low, _, _]) = key.split_last_chunk::<8>()?;
     let host_ip = from_octets(host_ip);

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 
 use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::nftables::{
-    Bitwise, Cmp, DataAttribute, ExpressionAttribute, Expressions, ListAttribute, Lookup, Meta, MetaKey, Operator, Payload, Register,
+    Bitwise, Cmp, DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute, Lookup, Meta, MetaKey, Operator, Payload,
+    Register, Verdict, VerdictAttribute,
 };
 
 use crate::config::MAX_INTERFACE_NAME;
@@ -20,6 +21,14 @@ const TRANSPORT_HEADER: u32 = 2;
 
 const DESTINATION_PORT: u32 = 2;
 const RTN_LOCAL: u32 = 2;
+const CT_DREG: u16 = 1;
+const CT_KEY: u16 = 2;
+const CT_KEY_STATE: u32 = 0;
+const CT_KEY_DIRECTION: u32 = 1;
+const CT_KEY_STATUS: u32 = 2;
+pub(super) const STATE_ESTABLISHED: u32 = 1 << 1;
+pub(super) const STATE_RELATED: u32 = 1 << 2;
+pub(super) const STATE_NEW: u32 = 1 << 3;
 const CT_STATUS_DNAT: u32 = 1 << 5;
 const NF_ACCEPT: u32 = 1;
 const NF_DROP: u32 = 0;
@@ -45,9 +54,41 @@ pub(super) fn load_source_address(family: IpFamily) -> Expression {
     payload(NETWORK_HEADER, family.pick(12, 8), family.pick(4, 16), Register::Reg1)
 }
 
-/// Continues only if the set contains the first register.
+/// Continues only if the set contains the key that starts in the first register.
 pub(super) fn is_member(set: &str) -> Expression {
     Expressions::Lookup(vec![Lookup::Set(set.into()), Lookup::SourceRegister(Register::Reg1)]).into()
+}
+
+/// Continues only if it does not.
+pub(super) fn is_no_member(set: &str) -> Expression {
+    const INVERTED: u32 = 1;
+    Expressions::Lookup(vec![Lookup::Set(set.into()), Lookup::SourceRegister(Register::Reg1), Lookup::Flags(INVERTED)]).into()
+}
+
+/// Takes the verdict that the map has for the first register, if it has one.
+pub(super) fn look_up_verdict(map: &str) -> Expression {
+    let registers = [Lookup::SourceRegister(Register::Reg1), Lookup::DestinationRegister(Register::Verdict)];
+    Expressions::Lookup([Lookup::Set(map.into())].into_iter().chain(registers).collect()).into()
+}
+
+/// Adds the key that starts in the first register to the set, or renews its timeout.
+pub(super) fn record_in(set: &str) -> Expression {
+    const SET_NAME: u16 = 1;
+    const OPERATION: u16 = 3;
+    const KEY_REGISTER: u16 = 4;
+    const UPDATE: u32 = 1;
+    let name = DefaultNla::new(SET_NAME, set.bytes().chain([0]).collect());
+    let attributes = vec![name, word(OPERATION, UPDATE), word(KEY_REGISTER, Register::Reg1.into())];
+    Expressions::Other { expression_type: "dynset".into(), attributes }.into()
+}
+
+/// Loads the ID of the sending socket's cgroup, or of its ancestor that is `level` below the root.
+pub(super) fn load_cgroup(level: u32) -> Expression {
+    const KEY: u16 = 1;
+    const DREG: u16 = 2;
+    const LEVEL: u16 = 3;
+    const KEY_CGROUP_V2: u32 = 3;
+    untyped("socket", vec![(KEY, KEY_CGROUP_V2), (DREG, Register::Reg1.into()), (LEVEL, level)])
 }
 
 /// Loads the number of the transport protocol into a register.
@@ -100,12 +141,31 @@ pub(super) fn accept() -> Expression {
 }
 
 fn verdict(code: u32) -> Expression {
-    use netlink_packet_netfilter::nftables::{Immediate, Verdict, VerdictAttribute};
-    Expressions::Immediate(vec![
-        Immediate::DestinationRegister(Register::Verdict),
-        Immediate::Data(DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(code))])),
-    ])
-    .into()
+    decide(vec![VerdictAttribute::Code(Verdict::Other(code))])
+}
+
+/// Goes on in the calling chain.
+pub(super) fn return_to_caller() -> Expression {
+    decide(vec![VerdictAttribute::Code(Verdict::Return)])
+}
+
+/// Calls a chain.
+pub(super) fn jump(chain: &str) -> Expression {
+    decide(vec![VerdictAttribute::Code(Verdict::Jump), VerdictAttribute::Chain(chain.into())])
+}
+
+/// Goes on in another chain, without coming back.
+pub(super) fn goto(chain: &str) -> Expression {
+    decide(goto_verdict(chain))
+}
+
+/// The same, as the value of a map.
+pub(super) fn goto_verdict(chain: &str) -> Vec<VerdictAttribute> {
+    vec![VerdictAttribute::Code(Verdict::Goto), VerdictAttribute::Chain(chain.into())]
+}
+
+fn decide(verdict: Vec<VerdictAttribute>) -> Expression {
+    Expressions::Immediate(vec![Immediate::DestinationRegister(Register::Verdict), Immediate::Data(DataAttribute::Verdict(verdict))]).into()
 }
 
 /// Continues only if the source is in the network.
@@ -138,26 +198,42 @@ pub(super) fn load_random(register: Register, first: u32, count: u32) -> Express
     untyped("numgen", vec![(DREG, register.into()), (MODULUS, count), (TYPE, TYPE_RANDOM), (OFFSET, first)])
 }
 
-/// Refuses an IPv4 packet with a TCP reset, or else with "port unreachable".
-pub(super) fn reject(is_tcp: bool) -> Expression {
+/// Refuses a packet with a TCP reset, or else with "port unreachable".
+pub(super) fn reject(family: IpFamily, is_tcp: bool) -> Expression {
     const TYPE: u16 = 1;
     const ICMP_CODE: u16 = 2;
-    const PORT_UNREACHABLE: u8 = 3;
-    let kind = DefaultNla::new(TYPE, u32::from(is_tcp).to_be_bytes().to_vec());
-    let attributes = [kind].into_iter().chain((!is_tcp).then(|| DefaultNla::new(ICMP_CODE, vec![PORT_UNREACHABLE]))).collect();
+    let port_unreachable = DefaultNla::new(ICMP_CODE, vec![family.pick(3, 4)]);
+    let attributes = [word(TYPE, is_tcp.into())].into_iter().chain((!is_tcp).then_some(port_unreachable)).collect();
     Expressions::Other { expression_type: "reject".into(), attributes }.into()
 }
 
 /// Continues only if the connection's destination was translated.
 pub(super) fn connection_was_translated() -> Vec<Expression> {
-    const DREG: u16 = 1;
-    const KEY: u16 = 2;
-    const KEY_STATUS: u32 = 2;
-    vec![
-        untyped("ct", vec![(DREG, Register::Reg1.into()), (KEY, KEY_STATUS)]),
-        mask(&CT_STATUS_DNAT.to_ne_bytes()),
-        compare(Operator::NotEqual, &[0; 4]),
-    ]
+    connection_has(CT_KEY_STATUS, CT_STATUS_DNAT, Operator::NotEqual)
+}
+
+/// Continues only if it was not.
+pub(super) fn connection_is_direct() -> Vec<Expression> {
+    connection_has(CT_KEY_STATUS, CT_STATUS_DNAT, Operator::Equal)
+}
+
+/// Continues only in one of these states, of which each is a bit.
+pub(super) fn connection_state_is(states: u32) -> Vec<Expression> {
+    connection_has(CT_KEY_STATE, states, Operator::NotEqual)
+}
+
+/// Continues only for a packet from the end that was called.
+pub(super) fn is_reply() -> Vec<Expression> {
+    const REPLY: u8 = 1;
+    vec![load_connection(CT_KEY_DIRECTION), compare(Operator::Equal, &[REPLY])]
+}
+
+fn connection_has(key: u32, bits: u32, to_zero: Operator) -> Vec<Expression> {
+    vec![load_connection(key), mask(&bits.to_ne_bytes()), compare(to_zero, &[0; 4])]
+}
+
+fn load_connection(key: u32) -> Expression {
+    untyped("ct", vec![(CT_DREG, Register::Reg1.into()), (CT_KEY, key)])
 }
 
 /// Continues only if the output (`Oifname`) or input (`Iifname`) interface compares to `name` as `operator` requires.
@@ -178,9 +254,14 @@ fn payload(base: u32, offset: u32, length: u32, register: Register) -> Expressio
 }
 
 fn mask(bits: &[u8]) -> Expression {
+    mask_in(Register::Reg1, bits)
+}
+
+/// Keeps only these bits of a register.
+pub(super) fn mask_in(register: Register, bits: &[u8]) -> Expression {
     Expressions::Bitwise(vec![
-        Bitwise::SourceRegister(Register::Reg1),
-        Bitwise::DestinationRegister(Register::Reg1),
+        Bitwise::SourceRegister(register),
+        Bitwise::DestinationRegister(register),
         Bitwise::Length(u32::try_from(bits.len()).unwrap_or(u32::MAX)),
         Bitwise::Mask(DataAttribute::Value(bits.to_vec())),
         Bitwise::Xor(DataAttribute::Value(vec![0; bits.len()])),
@@ -193,8 +274,12 @@ pub(super) fn compare(operator: Operator, data: &[u8]) -> Expression {
 }
 
 fn untyped(name: &str, attributes: Vec<(u16, u32)>) -> Expression {
-    let attributes = attributes.into_iter().map(|(kind, value)| DefaultNla::new(kind, value.to_be_bytes().to_vec())).collect();
+    let attributes = attributes.into_iter().map(|(kind, value)| word(kind, value)).collect();
     Expressions::Other { expression_type: name.into(), attributes }.into()
+}
+
+fn word(kind: u16, value: u32) -> DefaultNla {
+    DefaultNla::new(kind, value.to_be_bytes().to_vec())
 }
 
 /// Continues only for ICMPv6 neighbour solicitations and advertisements.
@@ -249,20 +334,27 @@ pub(super) fn set_port(end: End, port: u16) -> Vec<Expression> {
 
 /// Loads these bytes into the first register.
 pub(super) fn load_value(bytes: &[u8]) -> Expression {
-    use netlink_packet_netfilter::nftables::Immediate;
     Expressions::Immediate(vec![Immediate::DestinationRegister(Register::Reg1), Immediate::Data(DataAttribute::Value(bytes.to_vec()))])
         .into()
 }
 
-/// Loads the connection's original IPv4 destination, before any NAT.
-pub(super) fn load_original_destination() -> Expression {
-    const DREG: u16 = 1;
-    const KEY: u16 = 2;
-    const DIRECTION: u16 = 3;
+/// Loads the connection's original destination, before any NAT.
+pub(super) fn load_original_destination(family: IpFamily) -> Expression {
     const KEY_DESTINATION_IPV4: u32 = 20;
+    const KEY_DESTINATION_IPV6: u32 = 22;
+    load_original(family.pick(KEY_DESTINATION_IPV4, KEY_DESTINATION_IPV6), Register::Reg1)
+}
+
+/// Loads the port of that destination.
+pub(super) fn load_original_port(register: Register) -> Expression {
+    const KEY_DESTINATION_PORT: u32 = 12;
+    load_original(KEY_DESTINATION_PORT, register)
+}
+
+fn load_original(key: u32, register: Register) -> Expression {
+    const DIRECTION: u16 = 3;
     const ORIGINAL: u8 = 0;
-    let word = |kind, value: u32| DefaultNla::new(kind, value.to_be_bytes().to_vec());
-    let attributes = vec![word(DREG, Register::Reg1.into()), word(KEY, KEY_DESTINATION_IPV4), DefaultNla::new(DIRECTION, vec![ORIGINAL])];
+    let attributes = vec![word(CT_DREG, register.into()), word(CT_KEY, key), DefaultNla::new(DIRECTION, vec![ORIGINAL])];
     Expressions::Other { expression_type: "ct".into(), attributes }.into()
 }
 

@@ -6,11 +6,11 @@
 pub(crate) mod dns;
 mod element;
 mod expression;
+pub(crate) mod filter;
 pub(crate) mod guard;
 mod listing;
 mod ruleset;
 pub(crate) mod services;
-pub(crate) mod zones;
 
 pub(crate) use element::{Element, add_elements, delete_elements, dump_elements, parse_elements};
 pub(crate) use listing::{Listing, TableFamily, is_dormant};

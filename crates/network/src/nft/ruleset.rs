@@ -33,7 +33,14 @@ pub(super) const TYPE_IPV4: u32 = 7;
 pub(super) const TYPE_IPV6: u32 = 8;
 const TYPE_PROTOCOL: u32 = 12;
 pub(super) const TYPE_SERVICE: u32 = 13;
+/// A number in host byte order.
+pub(super) const TYPE_MARK: u32 = 19;
 const TYPE_BITS: u32 = 6;
+
+/// The type of a concatenation of these types.
+pub(super) fn concatenation(types: &[u32]) -> u32 {
+    types.iter().fold(0, |all, kind| (all << TYPE_BITS) | kind)
+}
 
 const POLICY_ACCEPT: u32 = 1;
 pub(super) const PRIORITY_RAW: i32 = -300;
@@ -99,7 +106,6 @@ impl Ruleset<'_> {
     }
 
     pub(super) fn map(&self, id: u32, name: &str, key: &[u32]) -> Request {
-        let concatenation = |types: &[u32]| types.iter().fold(0, |all, t| (all << TYPE_BITS) | t);
         let message = NfTablesMessage::NewSet(SetMessage {
             attributes: vec![
                 SetAttribute::Table(self.table.into()),

@@ -10,15 +10,13 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use super::element::ELEMENTS_PER_MESSAGE;
-use super::ruleset::{PRIORITY_DESTINATION_NAT, TYPE_IPV4, TYPE_SERVICE};
+use super::ruleset::{PRIORITY_DESTINATION_NAT, TYPE_IPV4, TYPE_MARK, TYPE_SERVICE};
 use super::{Ruleset, expression as expr, request};
 use crate::balance::{BUCKET_COUNTS, first_bucket};
 use crate::netlink::Request;
 use crate::subnet::IpFamily::V4;
 
 const MAP: &str = "backends";
-/// nft's type for a number in host byte order.
-const TYPE_MARK: u32 = 19;
 /// How many times the lookup rules are repeated. A packet in flight during a commit can miss both the old and the new buckets; the second
 /// pass finds the new ones.
 const PASSES: usize = 2;
@@ -62,8 +60,8 @@ pub(crate) fn reset(table: Ruleset<'_>) -> Vec<Request> {
             table.flush(chain),
             skip(chain, expr::destination_is_not_in(table.subnet)),
         ]);
-        requests.push(table.rule(chain, vec![expr::is_tcp(), vec![expr::reject(true)]]).needs(FEATURE_REJECT));
-        requests.push(table.rule(chain, vec![vec![expr::reject(false)]]).needs(FEATURE_REJECT));
+        requests.push(table.rule(chain, vec![expr::is_tcp(), vec![expr::reject(V4, true)]]).needs(FEATURE_REJECT));
+        requests.push(table.rule(chain, vec![vec![expr::reject(V4, false)]]).needs(FEATURE_REJECT));
     }
     requests
 }

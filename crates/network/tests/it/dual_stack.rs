@@ -1,5 +1,6 @@
 //! IPv6 on the bridge, and isolation between zones in both families.
 
+use floe_model::network_policy::{Caller, Filter, Party, Reach, Zone};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
@@ -67,10 +68,16 @@ async fn isolation_zones_reach_each_other_only_through_published_ports() {
     world.config.isolate = true;
     run_in(&world.host(), "echo 0 | tee /proc/sys/net/bridge/bridge-nf-call-ip*tables");
     let (network, _) = world.open(&[]).await;
-    let mut all = Vec::new();
+    let (mut all, mut zones) = (Vec::new(), std::collections::BTreeMap::<Party, Zone>::new());
     for (id, zone, port) in [("a", "shop", 8080), ("b", "shop", 8081), ("c", "blog", 8082)] {
-        all.push(network.attach(request(id, &[tcp(port)])).await.unwrap().netns);
-        network.set_zones(vec![(id.into(), zone.into())]).await.unwrap();
+        let attachment = network.attach(request(id, &[tcp(port)])).await.unwrap();
+        let addresses = world.config.addresses_of(attachment.link.unwrap().address);
+        let zone = zones.entry(Party { namespace: zone.into(), ..Party::default() }).or_default();
+        zone.reach = Reach::Open;
+        zone.callers.extend(addresses.iter().copied().map(Caller::Address));
+        zone.neighbours.extend(addresses);
+        network.set_filter(Filter { zones: Some(zones.clone()), ..Filter::default() }).await.unwrap();
+        all.push(attachment.netns);
     }
     let server = listen(&all[0]);
     for _ in 0..2 {

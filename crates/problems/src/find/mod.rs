@@ -6,6 +6,7 @@ mod availability;
 mod batch;
 mod cluster;
 mod conditions;
+mod connections;
 pub mod controllers;
 mod crashes;
 mod csi;
@@ -127,6 +128,7 @@ pub fn in_cluster(state: &State, observed: &Observations, now: Timestamp) -> Vec
     found.extend(releases::check(state, now));
     found.extend(declarations::check(state, observed, now));
     found.extend(mounts::check(state));
+    found.extend(connections::check(state));
     found.extend(csi::check(state, now));
     found.extend(databases::check(state, now));
     found.extend(volume_data::check(state));

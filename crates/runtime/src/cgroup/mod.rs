@@ -8,6 +8,7 @@ mod layout;
 mod limits;
 mod protection;
 mod stats;
+mod unified;
 
 use std::collections::{BTreeMap, btree_map::Entry};
 use std::fs;
@@ -160,7 +161,8 @@ impl Cgroup {
     /// Moves this process, which must have a single thread, into the cgroup. Children that it forks later inherit the cgroup.
     pub(crate) fn join(&self) -> Result<(), SystemError> {
         let join = |file: PathBuf| fs::write(&file, "0").context(|| format!("move the process into {}", file.display()));
-        self.member_dirs().iter().try_for_each(|dir| join(dir.join(self.join_file())))
+        self.member_dirs().iter().try_for_each(|dir| join(dir.join(self.join_file())))?;
+        self.hybrid_dir().filter(|dir| dir.is_dir()).map_or(Ok(()), |dir| join(dir.join("cgroup.procs")))
     }
 
     fn join_file(&self) -> &'static str {

@@ -118,6 +118,7 @@ pub(super) fn start(
         output.read_terminal(link.terminal()?);
     }
     let pid = link.program_pid()?;
+    cgroup.move_into_unified()?;
     super::shared_mounts::attach(shared_mounts, pid)?;
     let task = ProcessId::of(pid)?;
     let broker =

@@ -55,6 +55,12 @@ pub(crate) fn for_own_dns(node: &Node) -> Option<Instance> {
     consul_api(node).map(|agent| Instance::for_node(&agent, &NodeId::default()))
 }
 
+/// The Raft members that are known by an IP address.
+pub(crate) fn server_addresses(server: &Server) -> Vec<(NodeId, IpAddr)> {
+    let peers = server.consensus().status().peers.into_iter();
+    peers.filter_map(|peer| Some((peer.server.id.to_string().into(), split_address(&peer.server.address.rpc)?.0.parse().ok()?))).collect()
+}
+
 /// How this server's API relates to the addresses that [`servers`] lists.
 pub(crate) fn server_api(server: &Server) -> ServerApi {
     let peers = server.consensus().status().peers;

@@ -6,8 +6,9 @@ use super::{
 };
 use crate::core::ServerConfig;
 use axum::http::StatusCode;
-use floe_api::upgrade::{JoiningVolume, UpgradeStatus};
-use floe_model::{DATA_SAFETY_SINCE, Node, node::REVISION_ATTRIBUTE};
+use floe_api::upgrade::{JoiningVolume, RefusedConnection, UpgradeStatus};
+use floe_control::network_policy::refusals;
+use floe_model::{CLOSED_APPS_SINCE, DATA_SAFETY_SINCE, Namespace, Node, acl::Capability, node::REVISION_ATTRIBUTE};
 use floe_state::State;
 
 pub(super) async fn status(ctx: &Ctx) -> Result<Reply, Failure> {
@@ -44,13 +45,27 @@ async fn read_status(ctx: &Ctx) -> Result<UpgradeStatus, Failure> {
     if cluster_version < DATA_SAFETY_SINCE && ctx.server()?.backups().repository().is_some() {
         status.joining_volumes = joining_volumes(ctx, &state);
     }
+    if cluster_version < CLOSED_APPS_SINCE {
+        status.refused_connections = refused_connections(ctx, &state);
+    }
     Ok(status)
+}
+
+fn refused_connections(ctx: &Ctx, state: &State) -> Vec<RefusedConnection> {
+    let row = |refusal: refusals::Refusal| {
+        let mut row = RefusedConnection::default();
+        (row.namespace, row.job_id) = refusal.job.map(|job| (job.namespace, job.id)).unwrap_or_default();
+        (row.from, row.destination, row.remedy) = (refusal.from.unwrap_or_default(), refusal.destination, refusal.remedy);
+        row
+    };
+    let may_read = |name: &Namespace| name.as_str().is_empty() || ctx.check_capability(name, Capability::ReadJob).is_ok();
+    refusals::expected(state).into_iter().map(row).filter(|row| may_read(&row.from) && may_read(&row.namespace)).collect()
 }
 
 fn joining_volumes(ctx: &Ctx, state: &State) -> Vec<JoiningVolume> {
     let mut joining = Vec::new();
     for (volume, policy) in state.default_policies() {
-        if policy.is_scheduled() && ctx.check_capability(&policy.job.namespace, floe_model::acl::Capability::HostVolumeRead).is_ok() {
+        if policy.is_scheduled() && ctx.check_capability(&policy.job.namespace, Capability::HostVolumeRead).is_ok() {
             let mut row = JoiningVolume::default();
             (row.namespace, row.job_id) = (policy.job.namespace.clone(), policy.job.id.clone());
             row.volume = super::volume_backups::views::location(&volume.lasting());

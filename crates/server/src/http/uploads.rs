@@ -90,7 +90,13 @@ pub(super) async fn put(ctx: &Ctx) -> Result<Reply, Failure> {
     if let Some(field) = decoded.unknown.first() {
         return Err(Failure::bad(format!("unknown field {field}")));
     }
-    let (UploadRequest { kind, digest, name, tags, architecture, blobs }, state) = (decoded.value, ctx.current_state().await?);
+    let (UploadRequest { kind, digest, name, tags, architecture, mut blobs }, state) = (decoded.value, ctx.current_state().await?);
+    if let Some(from) = ctx.query.get("from").map(Namespace::new) {
+        ctx.check_capability(&from, Capability::SubmitJob)?;
+        let original =
+            state.upload(&from, &digest).ok_or_else(|| Failure::bad(format!("namespace {:?} has no upload {digest}", from.as_str())))?;
+        blobs.clone_from(&original.blobs);
+    }
     let namespace = destination(ctx, &state)?;
     let upload = Arc::new(Upload { namespace, kind, digest, name, tags, architecture, blobs, ..Upload::default() });
     upload.validate().map_err(Failure::bad)?;

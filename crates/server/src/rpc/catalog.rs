@@ -2,6 +2,7 @@
 
 use super::{
     Failure, REMOVED, RpcCtx, decode,
+    network_policy::SharedPolicy,
     nodes::authorize_node,
     pace::{Pacer, with_keepalives},
     unavailable,
@@ -16,6 +17,7 @@ use axum::{
 use floe_api::rpc::{self, KEEPALIVE_MS, WatchCatalog};
 use floe_model::{
     NodeId,
+    network_policy::Policy,
     service::feed::{CatalogFrame, Instance},
 };
 use floe_rpc::Caller;
@@ -37,6 +39,7 @@ const AGENTS_TTL: Duration = Duration::from_millis(250);
 pub(super) struct Streams {
     pacer: Pacer,
     agents: Mutex<Agents>,
+    policy: Arc<SharedPolicy>,
 }
 
 #[derive(Default)]
@@ -47,8 +50,8 @@ struct Agents {
 }
 
 impl Streams {
-    pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { pacer: Pacer::new(UPDATES_PER_SECOND), agents: Mutex::default() })
+    pub(super) fn start(server: &Server) -> Arc<Self> {
+        Arc::new(Self { pacer: Pacer::new(UPDATES_PER_SECOND), agents: Mutex::default(), policy: SharedPolicy::start(server) })
     }
 
     /// The agents that all nodes list. The pointer changes only with the content.
@@ -74,7 +77,8 @@ pub(super) async fn watch(Shared(ctx): Shared<RpcCtx>, Extension(caller): Extens
     }
     let changes = server.consensus().subscribe(vec![Topic::Index]);
     let feed = ServiceFeed::new(node_id.clone(), known);
-    let stream = Stream { server, streams: ctx.catalog, changes, node: node_id, index, feed, agents: None, unsent: VecDeque::new() };
+    let (policy, streams, unsent) = (ctx.catalog.policy.subscribe(), ctx.catalog, VecDeque::new());
+    let stream = Stream { server, streams, changes, node: node_id, index, feed, agents: None, policy, sent_policy: None, unsent };
     let frames = futures::stream::try_unfold(stream, |mut s| async move { Ok::<_, io::Error>(s.next().await?.map(|frame| (frame, s))) });
     Ok(Body::from_stream(with_keepalives(frames)).into_response())
 }
@@ -89,6 +93,8 @@ struct Stream {
     feed: ServiceFeed,
     /// The agents that were last sent. They are compared after each keepalive, because watching every node would wake every stream.
     agents: Option<(Arc<Vec<Instance>>, Option<Instance>)>,
+    policy: tokio::sync::watch::Receiver<Policy>,
+    sent_policy: Option<Policy>,
     unsent: VecDeque<CatalogFrame>,
 }
 
@@ -110,6 +116,7 @@ impl Stream {
             drop(turn);
             tokio::select! {
                 changed = self.changes.changed() => if changed.is_err() { return Ok(None) },
+                _ = self.policy.changed() => {}
                 () = &mut keepalive => return rpc::frame(&[]).map(Some).map_err(io::Error::other),
                 () = self.server.stopping().cancelled() => return Ok(None),
             }
@@ -127,13 +134,19 @@ impl Stream {
         // Send nothing while this server is still catching up, so that the node's catalog is not replaced with an older one.
         if let Some(node) = view.node(&self.node).filter(|_| view.index() >= self.index) {
             self.changes.set_topics(vec![Topic::Table(Table::Services)]);
+            let empty_update = || CatalogFrame { version: Some(view.catalog_version()), index: view.index(), ..CatalogFrame::default() };
+            self.streams.policy.refresh(&self.server, &view);
+            let policy = self.policy.borrow_and_update().clone();
+            let updates = policy.updates_since(self.sent_policy.replace(policy.clone()).as_ref()).into_iter();
+            self.unsent.extend(updates.map(|update| CatalogFrame { policy: Some(Box::new(update)), ..CatalogFrame::default() }));
             self.unsent.extend(self.feed.next(&view));
+            if self.unsent.back().is_some_and(|last| last.version.is_none()) {
+                self.unsent.push_back(empty_update());
+            }
             let (shared, own) = (self.streams.agents(&self.server, &view), agent_services::for_own_dns(node));
             if self.agents.as_ref().is_none_or(|sent| !Arc::ptr_eq(&sent.0, &shared) || sent.1 != own) {
                 let agents = Some(shared.iter().chain(&own).cloned().collect());
                 self.agents = Some((shared, own));
-                let empty_update =
-                    || CatalogFrame { version: Some(view.catalog_version()), index: view.index(), ..CatalogFrame::default() };
                 let last = self.unsent.pop_back().unwrap_or_else(empty_update);
                 self.unsent.push_back(CatalogFrame { agents, ..last });
             }

@@ -15,6 +15,7 @@ mod enroll;
 mod identity;
 mod ingress;
 mod join;
+mod network_policy;
 #[cfg(test)]
 mod node_trust_tests;
 mod nodes;
@@ -82,9 +83,9 @@ impl ForeignServers {
     }
 }
 
-/// Builds the router of a server's RPC port, and starts the task that feeds its streams of desired allocations.
+/// Builds the router of a server's RPC port, and starts the tasks that feed its streams.
 pub fn router(server: Server, peers: Peers, agent: Agent) -> Router {
-    let (catalog, desired) = (catalog::Streams::new(), desired::Streams::start(&server));
+    let (catalog, desired) = (catalog::Streams::start(&server), desired::Streams::start(&server));
     let ctx = RpcCtx { server, peers, foreign_servers: Arc::default(), catalog_acks: withdrawal::CatalogAcks::default(), catalog, desired };
     let server_routes = Router::new()
         .route(rpc::SERVER, post(raft::announce))

@@ -3,6 +3,7 @@
 use crate::State;
 use floe_model::{
     AllocId, Allocation, Job, JobKey, Namespace,
+    container::compose::is_compose,
     data_volume::DataVolume,
     disconnect::group_of,
     service::{Service, connect::upstreams, requirements::group_services, routes::services},
@@ -20,6 +21,7 @@ pub(crate) struct Subsets {
     pub(crate) site_allocs: OrdSet<AllocId>,
     volume_jobs: OrdSet<JobKey>,
     upstream_jobs: OrdSet<JobKey>,
+    compose_jobs: OrdSet<JobKey>,
     app_jobs: OrdSet<(Arc<str>, JobKey)>,
 }
 
@@ -32,6 +34,11 @@ impl State {
     /// The jobs that have a `connect` upstream.
     pub fn jobs_with_upstreams(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.derived.subsets.upstream_jobs.iter().filter_map(|key| self.job(key))
+    }
+
+    /// The jobs of Compose services, also stopped ones.
+    pub fn compose_jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
+        self.derived.subsets.compose_jobs.iter().filter_map(|key| self.job(key))
     }
 
     /// The registered jobs of an app, without their children.
@@ -51,6 +58,7 @@ impl Subsets {
         let writes = |job: &Job| job.task_groups.iter().any(|group| !DataVolume::written(group, "").is_empty());
         track(&mut self.volume_jobs, [old, new], |job| (!job.stop && writes(job)).then(|| job.key()));
         track(&mut self.upstream_jobs, [old, new], |job| job.task_groups.iter().flat_map(upstreams).next().map(|_| job.key()));
+        track(&mut self.compose_jobs, [old, new], |job| job.task_groups.iter().any(is_compose).then(|| job.key()));
         track(&mut self.app_jobs, [old, new], |job| job.app().filter(|_| job.parent_id.is_empty()).map(|app| (app.into(), job.key())));
         track(&mut self.system_jobs, [old, new], |job| (!job.stop && job.job_type.is_system()).then(|| job.key()));
         track(&mut self.site_jobs, [old, new], |job| {

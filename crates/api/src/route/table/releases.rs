@@ -12,16 +12,16 @@ routes! {
     /// It is 422 if the release would take from an app that `take_over` does not name, or leave the data of a volume that `leave` does not
     /// name (`NAMESPACE/*` names all). `repository` and `root` state the [source](../reference/apps.md#sources).
     /// `upgrade`, `from` and `create_volumes` add [data steps](../reference/releases.md#data-steps), during which another release gets
-    /// 409, or with `yield` 412.
+    /// 409, or with `yield` 412. `from` leaves the volumes in `skip` empty.
     StartRelease: Put "/v1/releases", Namespace(Cap::RegisterJob), Server,
-        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool repository root take_over:list leave:list upgrade from at create_volumes:bool ignore_errors:bool")],
+        crate::releases::ReleaseRequest => crate::releases::ReleaseResponse, [max_body(crate::MAX_JOB_BODY_BYTES), query("yield:bool repository root take_over:list leave:list upgrade from skip:list at create_volumes:bool ignore_errors:bool")],
         releases::deploy::start().await;
 
     /// Preview a release. With `named`, it assumes that the named app has been created. `review` only looks for what gives a 422, and
     /// for missing variables; its `stage` need not exist.
     PlanRelease: Put "/v1/releases/plan", Namespace(Cap::PlanJob), Server,
         crate::releases::ReleaseRequest => crate::releases::ReleaseResponse,
-        [max_body(crate::MAX_JOB_BODY_BYTES), query("named:bool review:bool stage repository root take_over:list leave:list upgrade from at create_volumes:bool ignore_errors:bool")],
+        [max_body(crate::MAX_JOB_BODY_BYTES), query("named:bool review:bool stage repository root take_over:list leave:list upgrade from skip:list at create_volumes:bool ignore_errors:bool")],
         releases::deploy::plan().await;
 
     /// Read the release with this `number`, or the app's latest.

@@ -8,9 +8,9 @@ routes! {
         () => Vec<crate::uploads::UploadListStub>, [list, query("kind")], uploads::list().await;
 
     /// Store an image or closure, once its blobs are on a majority of the servers. Send the `Missing` blobs, and repeat this request until
-    /// the response is `Stored`.
+    /// the response is `Stored`. With `from`, a stage needs no `Blobs`: it gets those of that namespace's upload.
     PutUpload: Put "/v1/uploads", Namespace(Cap::SubmitJob), Server,
-        crate::uploads::UploadRequest => crate::uploads::UploadStatus, [], uploads::put().await;
+        crate::uploads::UploadRequest => crate::uploads::UploadStatus, [query("from")], uploads::put().await;
 
     /// Append the body to a blob of `size` bytes, if the server has exactly `offset` bytes of it. With `gzip`, the body is compressed. A
     /// complete blob with the wrong digest is discarded, with status 422; a full disk gives 507.

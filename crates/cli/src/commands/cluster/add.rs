@@ -4,6 +4,7 @@ use super::{
     files, init,
     recipient::recipient,
     remote::{KeyMatch, Login},
+    secrets::SecretStore,
 };
 use crate::{
     args::{ClusterAddArgs, HostKind, HostRole},
@@ -134,6 +135,7 @@ fn inspect(args: &ClusterAddArgs, file: &Path, inventory: &Value) -> anyhow::Res
         is_tunnelled,
     };
     let mut entry = machine::entry(&hardware, &options).map_err(|error| anyhow!("{target} was not added: {error}"))?;
+    entry.extend(tunnel(args, file, inventory, &name, &entry).with_context(|| format!("{target} was not added"))?);
     let tool = inventory.pointer("/cluster/secrets").and_then(|name| serde_json::from_value(name.clone()).ok());
     entry.extend(args.ingress.then_some(("ingress", json!(true))));
     entry.extend(recipient(tool, &hardware.host_key)?.map(|key| ("recipient", json!(key))));
@@ -141,6 +143,23 @@ fn inspect(args: &ClusterAddArgs, file: &Path, inventory: &Value) -> anyhow::Res
         output::warning(&format!("your SSH key was not compared with cluster.sshKeys: {error:#}"));
     }
     Ok((name, entry, hardware))
+}
+
+/// The host's WireGuard keys, if it needs a tunnel. A tailnet is one already, and each region has its own network.
+fn tunnel(args: &ClusterAddArgs, file: &Path, inventory: &Value, name: &str, entry: &Entry) -> anyhow::Result<Entry> {
+    if ["/cluster/tailnet", "/regions"].iter().any(|key| inventory.pointer(key).is_some_and(|value| !value.is_null())) {
+        return Ok(Entry::new());
+    }
+    let hosts = inventory.get("hosts").and_then(Value::as_object).into_iter().flat_map(Map::values);
+    let peers: Vec<_> = hosts
+        .filter_map(|host| Some((host.get("address")?.as_str()?, host.pointer("/wireguard/address").and_then(Value::as_str))))
+        .collect();
+    let own = entry.iter().find(|(key, _)| *key == "address").and_then(|(_, address)| address.as_str()).unwrap_or_default();
+    let Some(address) = machine::tunnel_address(own, &peers).map_err(|reason| anyhow!(reason))? else { return Ok(Entry::new()) };
+    let cluster = inventory.pointer("/cluster/name").and_then(Value::as_str).context("the inventory has no cluster.name")?;
+    let flake = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let key = SecretStore::locate(args.secrets_dir.as_deref(), cluster, flake)?.wireguard_public_key(name, !args.dry_run)?;
+    Ok(vec![("wireguard.address", json!(address.to_string())), ("wireguard.publicKey", json!(key))])
 }
 
 /// `apply` decides, because it also sees the keys of the modules.

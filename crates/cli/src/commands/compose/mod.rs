@@ -139,7 +139,9 @@ pub(super) async fn prepare(
     }
     let left_out =
         jobs.iter().filter(|job| !is_selected(job)).map(|job| job.id.clone()).chain(conversion.disabled.iter().map(JobId::new)).collect();
-    let sources = jobs.into_iter().map(|job| Source { job, app: project.app.clone(), ..Source::default() });
+    let mut directives = floe_jobspec::Directives::default();
+    (directives.stages.public, directives.stages.copy_redis) = (conversion.stages.public, conversion.stages.copy_redis);
+    let sources = jobs.into_iter().map(|job| Source { job, app: project.app.clone(), directives: directives.clone(), ..Source::default() });
     let sources = source::select(sources.collect(), &names)?;
     Ok(Prepared { app, sources, left_out, uploads: Uploads { local, conversion, stored, running } })
 }

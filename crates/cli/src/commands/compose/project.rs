@@ -145,13 +145,13 @@ fn override_of(file: &Path) -> Option<PathBuf> {
     ["override.yaml", "override.yml"].map(|end| file.with_extension(end)).into_iter().find(|file| file.is_file())
 }
 
-/// The `given` files or else `.env`, each with its `FILE.STAGE`.
+/// The `given` files or else `.env`, each with its `FILE.STAGE` or `FILE.stages`.
 fn read_env_files(dir: &Path, given: &[PathBuf], stage: Option<&str>) -> anyhow::Result<Vec<Source>> {
     let default = [dir.join(".env")];
     let mut sources = Vec::new();
     for file in if given.is_empty() { &default } else { given } {
         let own = Some(file.clone()).filter(|file| !given.is_empty() || file.is_file());
-        let staged = stage.map(|stage| PathBuf::from(format!("{}.{stage}", file.display()))).filter(|file| file.is_file());
+        let staged = floe_compose::stage_files(&file.display().to_string(), stage).map(PathBuf::from).find(|file| file.is_file());
         let mut found = read_all(&own.into_iter().chain(staged).collect::<Vec<_>>())?.into_iter();
         sources.extend(found.next().map(|source| Source { overrides: found.next().map(Box::new), ..source }));
     }

@@ -34,7 +34,8 @@ pub(super) fn missing(client: &ApiClient, conversion: &Conversion, facts: &Facts
     absent.map(|(path, key, _)| format!("an external secret or config has no value: floe var set{flag} {path} {key}=@FILE")).collect()
 }
 
-/// Warnings about the secrets that a stage has in common with production, as far as this machine's files tell.
+/// Warnings about the secrets that a stage still has in common with production: those in the Compose file itself, in the caller's
+/// environment, or repeated in the stage's files.
 pub(super) fn shared(project: &Project, stage: &str, staged: &Conversion) -> Vec<String> {
     let original = match project.without_stage().and_then(|project| Ok(project.convert(Options::RELEASE, None, &Facts::default())?)) {
         Ok(original) => original,
@@ -48,12 +49,7 @@ pub(super) fn shared(project: &Project, stage: &str, staged: &Conversion) -> Vec
         let names = keys.map(|(key, _)| split_version(key).map_or(key.as_str(), |(name, _)| name)).collect::<Vec<_>>().join(", ");
         if !names.is_empty() {
             warnings
-                .push(format!("{} gets the same {names} as without -stage; override them in .env.{stage} or FILE.{stage}", variable.group));
-        }
-    }
-    for path in staged.copies.iter().map(|copy| project.resolve(&copy.path)) {
-        if path.ends_with(".env") || path.join(".env").is_file() {
-            warnings.push(format!("the mount of {} has production's .env, without the overrides of .env.{stage}", path.display()));
+                .push(format!("{} gets the same {names} as without -stage; override them in .env.{stage} or .env.stages", variable.group));
         }
     }
     warnings

@@ -45,6 +45,7 @@ pub(super) fn command(global: &Global, args: &DeployArgs) -> anyhow::Result<Exit
     let global = &select_app(global, source::common_app(&all)?.as_deref(), args)?;
     let client = client(global)?;
     short_form::validate(&all)?;
+    super::staging::name_original_hosts(global, &all);
     if files.len() > 1 {
         // A release has one source text for all its jobs.
         all.iter_mut().for_each(|source| source.submission = None);
@@ -149,6 +150,7 @@ async fn release_project(global: &Global, client: &ApiClient, project: &compose:
     // Without pruning, a renamed service would run twice on one volume.
     let request =
         |sources: &[_]| ReleaseRequest { app: app.clone(), prune: true, ..release::request(sources, left_out.clone(), file, args) };
+    super::staging::name_original_hosts(global, &sources);
     scope::prepare(global, client, &request(&sources), &query, args.dry_run).await?;
     if !args.dry_run {
         uploads.send(client).await?;

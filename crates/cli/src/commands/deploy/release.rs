@@ -12,6 +12,7 @@ use crate::{
         scope::Query,
         short_form,
         source::{Source, job_client},
+        staging::{self, Filling},
         unreachable, volume,
     },
     output,
@@ -98,8 +99,15 @@ pub(super) struct Deploy<'a> {
 
 impl Deploy<'_> {
     /// Plans the releases of jobs that are built and uploaded, and then starts and follows each in turn. A refusal changes nothing.
-    pub(super) async fn run(&self, sources: Vec<Source>, request: &dyn Fn(&[Source]) -> ReleaseRequest) -> anyhow::Result<ExitCode> {
-        let (groups, steps) = (by_place(self.client, sources), self.steps());
+    pub(super) async fn run(&self, mut sources: Vec<Source>, request: &dyn Fn(&[Source]) -> ReleaseRequest) -> anyhow::Result<ExitCode> {
+        let own = sources.first().map_or_else(|| self.client.clone(), |first| job_client(self.client, &first.job));
+        if !self.args.dry_run {
+            staging::copy_images(self.global, &own, &sources).await?;
+        }
+        staging::guard(self.global, &own, &mut sources, Filling { is_now: self.args.from.is_some(), is_dry_run: self.args.dry_run })
+            .await?;
+        let steps = self.steps(&sources);
+        let groups = by_place(self.client, sources);
         ensure!(
             groups.len() == 1 || steps.is_empty(),
             "-upgrade, -from and upgrade_from need a file with one namespace: split it, or select one namespace's jobs with -job"
@@ -132,13 +140,14 @@ impl Deploy<'_> {
     }
 
     /// The query that asks for the release's data steps.
-    fn steps(&self) -> Query {
+    fn steps(&self, sources: &[Source]) -> Query {
         let flags = [("create_volumes", self.global.stage.is_some()), ("ignore_errors", self.args.ignore_errors)];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, true.to_string()));
         let values = [("upgrade", &self.args.upgrade), ("from", &self.args.from), ("at", &self.args.at)]
             .into_iter()
             .filter_map(|(name, value)| Some((name, value.clone()?)));
-        values.chain(flags).collect()
+        let queues = staging::queue_volumes(sources).into_iter().filter(|_| self.global.stage.is_some() && self.args.from.is_some());
+        values.chain(flags).chain(queues.map(|name| ("skip", name))).collect()
     }
 
     async fn release(

@@ -190,7 +190,10 @@ fn exposed_ports_finding(node: &Node, allocs: &[Allocation]) -> Option<Finding> 
     for alloc in allocs.iter().filter(|alloc| !alloc.is_terminal()) {
         let group = alloc.job.as_deref().and_then(|job| job.group(&alloc.task_group));
         let is_host_mode = group.is_some_and(|group| namespace_mode(group) == NetworkMode::Host);
-        for (port, protocols) in mapped_protocols(alloc) {
+        let private: Vec<_> = floe_model::network_policy::ports_of(alloc, node).into_iter().filter(|port| port.is_private).collect();
+        for (port, protocols) in
+            mapped_protocols(alloc).into_iter().filter(|(port, _)| private.iter().all(|own| port.value != i64::from(own.host)))
+        {
             let is_mapped_publicly =
                 !protocols.is_empty() && host_network::mapped_address(alloc, node, port).is_none_or(host_network::is_public);
             if (is_mapped_publicly || is_host_mode && advertises_public) && host_network::is_default(&host_network::name_of(alloc, port)) {

@@ -8,7 +8,7 @@ use crate::{
 use floe_api::{
     ApiClient,
     route::endpoint,
-    upgrade::{JoiningVolume, UpgradeStatus},
+    upgrade::{JoiningVolume, RefusedConnection, UpgradeStatus},
 };
 use floe_state::command::{CLUSTER_VERSION, is_too_old, upgrade_advice};
 use std::process::ExitCode;
@@ -27,7 +27,23 @@ pub(in crate::commands) fn command(global: &Global, command: &UpgradeCommand) ->
 async fn status(client: &ApiClient, json: bool) -> anyhow::Result<View> {
     let status = client.call(endpoint::UpgradeStatus, &[], &()).await?.value;
     status.warnings.iter().for_each(|warning| output::warning(warning));
-    View::json_or(json, &status, |status| describe(status).then(joining_volumes(&status.joining_volumes)))
+    View::json_or(json, &status, |status| {
+        describe(status).then(joining_volumes(&status.joining_volumes)).then(refused_connections(&status.refused_connections))
+    })
+}
+
+fn refused_connections(all: &[RefusedConnection]) -> View {
+    let rows = table(["From", "To", "Remedy"], all, |own| {
+        let (from, to) = ends(own);
+        row![from, to, own.remedy]
+    });
+    rows.titled_if_any("Connections That Are Refused Once the Upgrade Is Final")
+}
+
+/// The caller and the callee, in words.
+pub(in crate::commands) fn ends(RefusedConnection { from, namespace, job_id, destination, .. }: &RefusedConnection) -> (String, String) {
+    let from = if from.as_str().is_empty() { "a public address".to_owned() } else { format!("namespace {from}") };
+    (from, if job_id.as_str().is_empty() { destination.clone() } else { format!("{destination} of job {job_id} in {namespace}") })
 }
 
 fn joining_volumes(all: &[JoiningVolume]) -> View {

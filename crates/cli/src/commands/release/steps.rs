@@ -11,11 +11,16 @@ use floe_model::{
     data_step::{DataAction, DataStatus, DataStep},
     release::{Release, ReleaseStatus},
 };
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How often the progress of a step is read.
 const POLL_INTERVAL: &str = "500ms";
+/// How often a step that takes long is asked what it waits for.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What has been printed about a release.
 #[derive(Default)]
@@ -25,9 +30,22 @@ pub(in crate::commands) struct Report {
     ended: BTreeSet<usize>,
     /// What the release was last said to wait for.
     awaited: String,
+    /// The lines about running steps.
+    explained: BTreeSet<String>,
 }
 
 impl Report {
+    /// Prints what the running steps wait for, unless that has been said.
+    async fn explain(&mut self, client: &ApiClient, progress: &mut Progress, release: &Release) {
+        for step in release.steps.iter().filter(|step| step.status == DataStatus::Running) {
+            let Some(operation) = operation_of(client, step).await else { continue };
+            let line = format!("  waiting to {}: {}", step.purpose(), volume::awaited_by(client, &operation).await);
+            if self.explained.insert(line.clone()) {
+                progress.println(&line);
+            }
+        }
+    }
+
     /// Prints the title once, and the result of each step that has newly ended.
     pub(super) async fn show(&mut self, client: &ApiClient, progress: &mut Progress, release: &Release) {
         if !std::mem::replace(&mut self.has_title, true) {
@@ -96,11 +114,15 @@ pub(super) fn activity(release: &Release) -> Option<String> {
 
 /// Reads the release until `is_over`.
 async fn watch(client: &ApiClient, mut release: Release, report: &mut Report, is_over: fn(&Release) -> bool) -> Result<Release, ApiError> {
-    let mut progress = Progress::new();
+    let (mut progress, mut asked) = (Progress::new(), Instant::now());
     loop {
         report.show(client, &mut progress, &release).await;
         if is_over(&release) {
             return Ok(release);
+        }
+        if asked.elapsed() >= EXPLAIN_INTERVAL {
+            report.explain(client, &mut progress, &release).await;
+            asked = Instant::now();
         }
         progress.waiting(activity(&release).unwrap_or_else(|| "waiting for the release".to_owned()));
         let query =

@@ -11,7 +11,7 @@ mod text;
 
 pub(super) use csi::plugin_command;
 pub(super) use database::probe_backups;
-pub(super) use operation::{EXIT_INTERRUPTED, await_restores, show_scratch_output};
+pub(super) use operation::{EXIT_INTERRUPTED, await_restores, awaited_by, show_scratch_output};
 pub(super) use relocate::Moves;
 pub(super) use text::{last_drill, namespace_flag};
 

@@ -17,7 +17,7 @@ use anyhow::Context;
 use floe_api::{
     ApiClient, ApiError, Reason, Rows,
     route::endpoint,
-    types::{VolumeLocation, VolumeOperationDetails as Operation, VolumeOverview, VolumeProgress, VolumeSetMember},
+    types::{AllocationListStub, VolumeLocation, VolumeOperationDetails as Operation, VolumeOverview, VolumeProgress, VolumeSetMember},
 };
 use floe_model::{
     Nanos,
@@ -162,14 +162,8 @@ pub(in crate::commands) async fn show_scratch_output(client: &ApiClient, operati
     if is_kind(operation, OperationKind::Backup) || is_kind(operation, OperationKind::Move) {
         return;
     }
-    let (client, suffix) = (client.in_namespace(operation.namespace.as_str()), format!("{SCRATCH_INFIX}{}", short(&operation.id)));
-    let allocs = async {
-        let Some(job) = client.jobs(Rows::default()).await?.into_iter().find(|job| job.id.as_str().ends_with(&suffix)) else {
-            return Ok(Vec::new());
-        };
-        client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await.map(|allocs| allocs.value)
-    };
-    let allocs = allocs.await.unwrap_or_else(|error: ApiError| {
+    let client = client.in_namespace(operation.namespace.as_str());
+    let allocs = scratch_allocs(&client, &operation.id).await.unwrap_or_else(|error| {
         output::note(&format!("The output of a scratch task is not shown: {error}"));
         Vec::new()
     });
@@ -184,6 +178,23 @@ pub(in crate::commands) async fn show_scratch_output(client: &ApiClient, operati
             }
         }
     }
+}
+
+async fn scratch_allocs(client: &ApiClient, operation: &str) -> Result<Vec<AllocationListStub>, ApiError> {
+    let suffix = format!("{SCRATCH_INFIX}{}", short(operation));
+    let Some(job) = client.jobs(Rows::default()).await?.into_iter().find(|job| job.id.as_str().ends_with(&suffix)) else {
+        return Ok(Vec::new());
+    };
+    client.job_allocations(job.id.as_str(), 0, Nanos::ZERO).await.map(|allocs| allocs.value)
+}
+
+/// What an operation waits for: the latest event of a scratch task that has not started, or else its own description.
+pub(in crate::commands) async fn awaited_by(client: &ApiClient, operation: &Operation) -> String {
+    // A token may be unable to read the tasks.
+    let allocs = scratch_allocs(&client.in_namespace(operation.namespace.as_str()), &operation.id).await.unwrap_or_default();
+    let mut waiting = allocs.iter().flat_map(|alloc| &alloc.task_states).filter(|(_, state)| state.started_at.is_never());
+    let event = waiting.find_map(|(task, state)| Some(format!("task {task:?} has not started: {}", state.events.last()?.display_message)));
+    output::one_line(&event.unwrap_or_else(|| operation.description.clone()))
 }
 
 /// Polls an operation until it has ended, and shows its progress unless `is_quiet`.

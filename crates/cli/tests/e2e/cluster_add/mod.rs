@@ -108,6 +108,22 @@ fn add_names_the_addresses_for_dns() {
 }
 
 #[test]
+fn hosts_at_public_addresses_get_wireguard() {
+    world(|world| {
+        init(world, "-template hetzner");
+        for number in [1, 2] {
+            cluster(world, &format!("add n{number}.invalid site -disk /dev/nvme1n1 -ip 198.18.0.{number}")).ok();
+            assert!(inventory(world).contains(&format!("wireguard.address = \"10.90.0.{number}\";")), "{}", inventory(world));
+        }
+        let keys = run(world.program("sh", &["-c", &format!("cat {}/.floe-secrets/*/n[12].wireguard-key", world.dir().display())])).ok();
+        assert_eq!(keys.lines().filter(|key| key.len() == 44 && !inventory(world).contains(key)).count(), 2);
+        let without: String = inventory(world).split_inclusive('\n').filter(|line| !line.contains("wireguard.")).collect();
+        world.file("site/hosts.nix", without);
+        cluster(world, "add n3.invalid site -disk /dev/nvme1n1 -ip 198.18.0.3").fails(1, &["unencrypted"]);
+    });
+}
+
+#[test]
 fn a_build_host_needs_memory_or_a_binary_cache() {
     world(|world| {
         init(world, "-template hetzner");

@@ -116,14 +116,18 @@ fn links() -> BTreeSet<String> {
 fn tables() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut table = String::new();
-    let mut in_elements = false;
+    let (mut in_elements, mut in_machines) = (false, false);
     for line in output("nft", &["list", "ruleset"]).lines().map(str::trim) {
         if let Some(name) = line.strip_prefix("table ") {
             table = format!("table {}", name.trim_end_matches(" {"));
             found.insert(table.clone());
         }
+        if line.ends_with('{') {
+            // The nodes' addresses stay, like the tables.
+            in_machines = line == "set machines {";
+        }
         in_elements |= line.starts_with("elements");
-        if in_elements {
+        if in_elements && !in_machines {
             found.insert(format!("{table}: {line}"));
         }
         in_elements &= !line.ends_with('}');

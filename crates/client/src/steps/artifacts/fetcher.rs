@@ -53,6 +53,7 @@ enum Launched {
 
 pub(super) struct Fetcher {
     pub(super) id: String,
+    pub(super) alloc: floe_model::Allocation,
     /// The directory that artifacts are downloaded into.
     pub(super) staging_dir: PathBuf,
     pub(super) request: FetchRequest,
@@ -113,7 +114,7 @@ impl Fetcher {
         // Remove any fetcher that a killed agent left behind.
         floe_runtime::destroy(&self.shim_dir()).map_err(|e| floe_errors::chain(&e))?;
         let pipe = self.prepare().map_err(|e| format!("prepare {}: {e}", self.staging_dir.display()))?;
-        let handle = floe_runtime::spawn(&self.spec(), &self.shim_dir(), &self.processes.zygote).map_err(|e| floe_errors::chain(&e))?;
+        let handle = self.processes.start_filtered(&self.alloc, &self.spec(), &self.shim_dir()).map_err(|error| error.message)?;
         match floe_runtime::reattach(&handle) {
             Ok(Attached::Running(process)) => Ok(Launched::Running(pipe, Arc::new(process))),
             Ok(Attached::Exited(status)) if status.error.is_none() && status.exit_code == 0 => {

@@ -239,8 +239,9 @@ async fn copies_for_stage(
     }
     let mut made = Vec::new();
     for volume in &missing {
-        let Some(backup) = find(volume)? else {
-            warnings.push(format!("the {volume} starts empty, because namespace {from:?} has no backup of it"));
+        let is_skipped = ctx.query.all("skip").any(|name| name == volume.name);
+        let Some(backup) = (if is_skipped { None } else { find(volume)? }) else {
+            warnings.extend((!is_skipped).then(|| format!("the {volume} starts empty, because namespace {from:?} has no backup of it")));
             made.extend((!volume.is_named).then(|| (volume.clone(), Content::Empty)));
             continue;
         };

@@ -245,6 +245,17 @@ impl StepRunner<'_> {
     fn finalize(&self) -> anyhow::Result<()> {
         let api = &self.apply.api;
         let finalize = || match api.upgrade_status()? {
+            // That would cut these connections a moment after naming them.
+            status if status.can_finalize() && !status.refused_connections.is_empty() => {
+                for connection in &status.refused_connections {
+                    let (from, to) = crate::commands::operator::upgrade::ends(connection);
+                    crate::output::warning(&format!("connections from {from} to {to} will be refused. {}", connection.remedy));
+                }
+                crate::output::warning(
+                    "the upgrade is not final yet. It becomes final within a day, or with: floe operator upgrade finalize",
+                );
+                Ok(())
+            }
             status if status.can_finalize() => api.write("PUT", "/v1/operator/upgrade/finalize", &()),
             status if !status.outdated_servers.is_empty() => {
                 crate::output::warning(&format!(

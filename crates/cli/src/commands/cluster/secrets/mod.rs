@@ -239,6 +239,23 @@ impl SecretStore {
         files::write_atomic(&self.path(kind, host), Zeroizing::new(format!("{text}\n")).as_bytes(), kind == SecretKind::Host)
     }
 
+    /// The public key of a host's WireGuard key. A missing key is generated, and kept if `stores` says so.
+    pub(super) fn wireguard_public_key(&self, host: &str, stores: bool) -> anyhow::Result<String> {
+        use base64::{Engine, prelude::BASE64_STANDARD};
+        let (mut key, path) = (Zeroizing::new([0; 32]), self.path(SecretKind::Wireguard, host));
+        if let Some(stored) = self.read(SecretKind::Wireguard, host)? {
+            let decoded = BASE64_STANDARD.decode(stored.trim_ascii()).ok().and_then(|bytes| bytes.try_into().ok());
+            *key = decoded.with_context(|| format!("{} is not a WireGuard key", path.display()))?;
+        } else {
+            getrandom::fill(key.as_mut_slice()).context("generate random numbers")?;
+            if stores {
+                self.write(SecretKind::Wireguard, host, &Zeroizing::new(BASE64_STANDARD.encode(key.as_slice())))?;
+                crate::output::note(&format!("Created the host's WireGuard key {}", path.display()));
+            }
+        }
+        Ok(BASE64_STANDARD.encode(x25519_dalek::x25519(*key, x25519_dalek::X25519_BASEPOINT_BYTES)))
+    }
+
     /// Creates the bootstrap secret and the keyring key if they are missing. Returns the paths of the new files.
     pub(super) fn create_shared(&self) -> anyhow::Result<Vec<PathBuf>> {
         let key = floe_keyring::generate_key_file().context("generate random numbers")?;
