@@ -83,6 +83,7 @@ builtins.listToAttrs (
       "jobs-declared"
       "lifecycle"
       "objects"
+      "ports"
       "quorum-loss"
       "raft"
       "reboot"
