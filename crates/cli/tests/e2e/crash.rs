@@ -81,7 +81,7 @@ fn task_restarts_when_its_shim_is_killed() {
 fn lost_firewall_rules_and_bridge_are_recreated() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let job = web("web").restarts(5, 1);
+        let job = web("web").published().restarts(5, 1);
         let alloc = agent.api().run_one(&job);
         let http = port(&agent.api().alloc(&alloc), "http");
         wait_page(HOST, http);

@@ -80,9 +80,9 @@ fn dev_agent_with_a_data_dir_keeps_its_tasks() {
         assert!(second.wait().success());
         // The agent leaves its bridge, firewall tables and cgroups in place for its next start, so remove them by hand.
         run(world.program("ip", &["link", "delete", "floe"])).ok();
-        run(world.program("nft", &["delete", "table", "ip", "floe"])).ok();
-        run(world.program("nft", &["delete", "table", "ip", "floe-services"])).ok();
-        run(world.program("nft", &["delete", "table", "ip", "floe-dns"])).ok();
+        for table in ["ip floe", "ip floe-services", "ip floe-dns", "ip floe-isolation", "ip6 floe-isolation"] {
+            run(world.program("nft", &["delete", "table", table])).ok();
+        }
         for entry in std::fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
             let _ = std::fs::remove_dir(entry.path().join("floe.slice/shims"));
             let _ = std::fs::remove_dir(entry.path().join("floe.slice"));

@@ -97,6 +97,10 @@ impl Job {
     pub(crate) fn static_port(self, label: &str, value: u16, to: u16) -> Self {
         self.port("ReservedPorts", json!({ "Label": label, "Value": value, "To": to }))
     }
+    /// Opens the first dynamic port to the world's outside, whose address is public.
+    pub(crate) fn published(self) -> Self {
+        self.group(|g| g["Networks"][0]["DynamicPorts"][0]["HostNetwork"] = json!("public"))
+    }
     fn port(self, kind: &str, port: Value) -> Self {
         self.group(|g| {
             let ports = &mut g["Networks"][0][kind];

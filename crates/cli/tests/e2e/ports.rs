@@ -75,7 +75,7 @@ fn in_alloc<T: Send>(agent: &Agent, alloc: &str, run: impl FnOnce() -> T + Send)
 fn published_port_is_reachable_from_everywhere() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let job = echo("echo").network("bridge").dynamic_port("echo", 7000);
+        let job = echo("echo").network("bridge").dynamic_port("echo", 7000).published();
         let alloc = agent.api().run_one(&job);
         agent.api().wait_output(&alloc, "t", "up");
         let neighbour = agent.api().run_one(&service("n", "exec sleep 10000").network("bridge"));
@@ -115,7 +115,7 @@ fn outbound_traffic_uses_the_host_address() {
 fn host_mode_uses_the_host_network_and_none_mode_is_isolated() {
     world(|world| {
         let agent = world.start_agent("n1");
-        let host = echo("host").network("host").dynamic_port("echo", 0);
+        let host = echo("host").network("host").dynamic_port("echo", 0).published();
         let alloc = agent.api().run_one(&host);
         agent.api().wait_output(&alloc, "t", "up");
         let full = agent.api().alloc(&alloc);

@@ -293,5 +293,10 @@ fn every_caller_reaches_what_it_may_and_nothing_else() {
         eventually("blog reaches the shop", || reaches(&blog, "shop/bridge/own/name").then_some(()));
         api.wait("the problem ends", "/v1/problems?namespace=shop", |open| advice(open).is_none().then_some(()));
         assert!(!reaches(&stage, "shop/bridge/shared/name"));
+
+        // The filter forgets the tasks that have ended.
+        api.stop_all_jobs();
+        let is_empty = |table: String| !table.contains("chain zone") && !table.contains("172.26.64.2 ");
+        eventually("the filter is empty", || is_empty(on_n1("nft list table ip e2e-n1-isolation")).then_some(()));
     });
 }

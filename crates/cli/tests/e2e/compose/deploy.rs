@@ -167,8 +167,10 @@ fn a_stage_gets_its_own_secrets_by_every_route_and_shared_ones_are_named() {
             ("key.qa", "test-key"),
         ];
         write_project(world, "shop", &files);
+        site.sh("shop", "floe deploy -stage qa").fails(1, &["SMTP_PASSWORD", "set it in mail.env.qa"]);
+        world.file("shop/mail.env.stages", "SMTP_PASSWORD=both");
         let output = site.sh("shop", "floe deploy -stage qa 2>&1").ok();
-        assert_contains(&output, &["the same SMTP_PASSWORD as", "there is no mail.env.qa", "API_TOKEN is set neither"]);
+        assert_contains(&output, &["the same SMTP_PASSWORD as", "API_TOKEN is set neither"]);
         let values = site.exec("-stage qa shop-web", "echo $DB_PASSWORD $PAY $DERIVED $URL; cat /run/secrets/key");
         assert_eq!(values, "test sandbox x-test db://a:test@db\ntest-key");
         assert_contains(&site.sh("shop", "DB_PASSWORD=other floe deploy -dry-run -stage qa 2>&1").ok(), &["your environment overrides"]);

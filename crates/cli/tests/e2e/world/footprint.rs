@@ -84,9 +84,9 @@ impl Footprint {
         add("link", &self.links, &before.links, &is_agent_bridge);
         add("nftables", &self.tables, &before.tables, &|t| {
             t.strip_prefix("table ip ").or_else(|| t.strip_prefix("table ip6 ")).is_some_and(|name| {
-                // The service address and DNS tables stay, so that both keep working while the agent is stopped.
-                is_agent_bridge(name.trim_end_matches("-isolation").trim_end_matches("-dns"))
-                    || name.split_once("-services").is_some_and(|(bridge, _)| is_agent_bridge(bridge))
+                // The service addresses, the filter and DNS stay, so that they keep working while the agent is stopped.
+                is_agent_bridge(name.trim_end_matches("-dns"))
+                    || ["-services", "-isolation"].iter().filter_map(|suffix| name.split_once(suffix)).any(|(bridge, _)| is_agent_bridge(bridge))
             })
         });
         add("mount", &self.mounts, &before.mounts, &|_| false);
@@ -116,18 +116,14 @@ fn links() -> BTreeSet<String> {
 fn tables() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut table = String::new();
-    let (mut in_elements, mut in_machines) = (false, false);
+    let mut in_elements = false;
     for line in output("nft", &["list", "ruleset"]).lines().map(str::trim) {
         if let Some(name) = line.strip_prefix("table ") {
             table = format!("table {}", name.trim_end_matches(" {"));
             found.insert(table.clone());
         }
-        if line.ends_with('{') {
-            // The nodes' addresses stay, like the tables.
-            in_machines = line == "set machines {";
-        }
         in_elements |= line.starts_with("elements");
-        if in_elements && !in_machines {
+        if in_elements {
             found.insert(format!("{table}: {line}"));
         }
         in_elements &= !line.ends_with('}');
