@@ -224,7 +224,7 @@ impl TaskCheck<'_> {
         let advice =
             if task.secrets.is_empty() { "; add one, or set a placeholder of your program in a template with env = true" } else { "" };
         faults.extend(references.undeclared(task).map(|error| Fault::Fatal(format!("{error}{advice}"))));
-        faults.extend(self.service_reference().map(Fault::Fatal));
+        faults.extend(self.service_reference().into_iter().chain(floe_model::stage::undefined_url(task)).map(Fault::Fatal));
         let denials = variable_names(task).into_iter().filter_map(|name| self.denial(&self.key_of(name)));
         let vault_denials = literal_paths(task, &["secret"]).into_iter().filter_map(|path| self.vault_denial(path));
         faults.extend(denials.chain(vault_denials).map(Fault::Warning));

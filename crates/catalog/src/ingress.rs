@@ -11,6 +11,7 @@ use floe_model::{
         ingress::is_hostname,
         routes::{Ingress, ROOT},
     },
+    stage::filled,
     traffic::Site,
 };
 use imbl::{OrdMap, OrdSet};
@@ -106,10 +107,11 @@ impl Catalog {
                 }
             }
         }
-        let route = |instance: &Instance| Route {
-            namespace: instance.key.namespace.clone(),
-            service: instance.key.name.clone(),
-            settings: instance.exposure.as_ref().map(|exposure| exposure.settings.clone()).unwrap_or_default(),
+        let route = |instance: &Instance| {
+            let mut settings = instance.exposure.as_ref().map(|exposure| exposure.settings.clone()).unwrap_or_default();
+            // A version from before the stage got production's data has no password. It runs until the release replaces it, or after a rollback.
+            settings.maintenance |= filled::is_open(&settings) && self.policy().filled.contains(&instance.key.namespace);
+            Route { namespace: instance.key.namespace.clone(), service: instance.key.name.clone(), settings }
         };
         // Drop invalid host names, which Caddy could expand as placeholders.
         let valid = best.into_iter().filter(|((host, _), _)| is_hostname(host));
@@ -249,6 +251,18 @@ mod tests {
         };
         let all: Vec<_> = catalog.routes().iter().map(describe).collect();
         assert_eq!(all, ["*.a.test/ as 5 to 5", "a.test/ as 2 to 2,1,3", "a.test/api as 4 to 4"]);
+    }
+
+    #[test]
+    fn an_open_route_of_a_filled_stage_is_not_served() {
+        let mut guarded = instance("web", 2, "b.test", "/");
+        guarded.exposure.as_mut().unwrap().settings.basic_auth.insert("stage".to_owned(), "hash".to_owned());
+        let mut catalog = catalog(vec![instance("web", 1, "a.test", "/"), guarded]);
+        for (filled, expected) in [("other", [false, false]), ("default", [true, false])] {
+            let policy = floe_model::network_policy::PolicyUpdate { filled: Some(vec![filled.into()]), ..Default::default() };
+            catalog.apply([CatalogFrame { policy: Some(Box::new(policy)), ..CatalogFrame::default() }]);
+            assert_eq!(Vec::from_iter(catalog.routes().values().map(|route| route.settings.maintenance)), expected);
+        }
     }
 
     #[test]

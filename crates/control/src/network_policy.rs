@@ -17,7 +17,7 @@ use std::{
 };
 
 /// The tables that a policy follows from.
-pub const TABLES: [Table; 4] = [Table::Allocs, Table::Apps, Table::Namespaces, Table::Nodes];
+pub const TABLES: [Table; 5] = [Table::Allocs, Table::Apps, Table::Namespaces, Table::Nodes, Table::Variables];
 
 /// Builds one policy after another, and reuses the rows whose inputs have not changed.
 #[derive(Debug, Default)]
@@ -39,6 +39,8 @@ impl PolicyBuilder {
         self.policy.is_enforced = state.cluster_version() >= CLOSED_APPS_SINCE;
         let kinds = state.namespaces().map(|spec| (spec.name.clone(), Arc::new(state.namespace_kind(&spec.name))));
         replace_if_changed(&mut self.policy.namespaces, kinds.collect());
+        let filled = self.policy.namespaces.keys().filter(|name| state.is_filled_stage(name));
+        replace_if_changed(&mut self.policy.filled, filled.cloned().collect());
         self.update_callees(state);
         self.update_machines(state, servers);
         &self.policy

@@ -31,3 +31,8 @@ pub use floe_model::keyring::{KeyId, Sealed, Wrapped};
 pub use keks::Keks;
 pub use root::RootKey;
 pub use symmetric::{KeyFileError, generate_key_file};
+
+/// The public key of an X25519 key, such as one of WireGuard.
+pub fn x25519_public_key(secret: &[u8; 32]) -> [u8; 32] {
+    x25519_dalek::x25519(*secret, x25519_dalek::X25519_BASEPOINT_BYTES)
+}

@@ -18,6 +18,8 @@ pub const EVERYONE: &str = "*";
 pub const INTERNAL_KEY: &str = "floe_internal";
 /// Node attribute: the addresses at which other machines may reach the node, with spaces between them.
 pub const ADDRESSES_ATTRIBUTE: &str = "unique.network.addresses";
+/// Node attribute: present while the node keeps public sources from the ports that jobs have not published.
+pub const PRIVATE_PORTS_ATTRIBUTE: &str = "network.private_ports";
 /// Node attribute: the node's recent [`Refused`] connections, as a JSON list.
 pub const REFUSED_ATTRIBUTE: &str = "unique.network.refused";
 

@@ -49,6 +49,13 @@ wire! {
 }
 
 impl ScratchSetup {
+    /// `None` unless this is the allocation of a scratch job.
+    pub fn of(alloc: &crate::Allocation) -> Option<Self> {
+        serde_json::from_str(alloc.job.as_ref().filter(|job| job.scratch_operation().is_some())?.meta.get(SETUP_KEY)?).ok()
+    }
+}
+
+impl ScratchSetup {
     /// The value of [`SETUP_KEY`].
     pub fn to_json(&self) -> String {
         serde_json::json!(self).to_string()

@@ -99,9 +99,7 @@ pub fn apply_to_app(app: Option<&str>, stage: &str, jobs: &mut [&mut Job]) -> Re
     requests.filter(|volume| volume.volume_type.is_empty()).for_each(|volume| volume.volume_type = HOST_VOLUME.to_owned());
     let written: BTreeSet<_> = written_volumes(jobs.iter().map(|job| &**job)).into_iter().filter(|v| !v.is_named).map(|v| v.name).collect();
     let hosts: BTreeSet<_> = jobs.iter().flat_map(|job| claimed_hostnames(job)).map(|(host, _)| host.to_ascii_lowercase()).collect();
-    let first_host = jobs.iter().flat_map(|job| services(job)).flat_map(|service| &service.hostnames).find(|host| !host.starts_with('*'));
-    let url = first_host.map(|host| (URL_VARIABLE.to_owned(), format!("https://{}", staged_host(stage, host))));
-    let variables: Vec<_> = url.into_iter().chain([(STAGE_VARIABLE.to_owned(), stage.to_owned())]).collect();
+    let variables = variables(stage, jobs);
     for job in jobs {
         obstacle(stage, job).map_or(Ok(()), |reason| Err(format!("job {:?} cannot be staged: {reason}", job.id)))?;
         job.namespace = namespace.as_str().into();
@@ -116,6 +114,32 @@ pub fn apply_to_app(app: Option<&str>, stage: &str, jobs: &mut [&mut Job]) -> Re
         }
     }
     Ok(())
+}
+
+/// The variables that name the stage, which is empty in production, and the app's URL there.
+fn variables(stage: &str, jobs: &[&mut Job]) -> Vec<(String, String)> {
+    let first_host = jobs.iter().flat_map(|job| services(job)).flat_map(|service| &service.hostnames).find(|host| !host.starts_with('*'));
+    let host = first_host.map(|host| if stage.is_empty() { host.clone() } else { staged_host(stage, host) });
+    let url = host.map(|host| (URL_VARIABLE.to_owned(), format!("https://{host}")));
+    url.into_iter().chain([(STAGE_VARIABLE.to_owned(), stage.to_owned())]).collect()
+}
+
+/// Gives production's tasks those variables, if they name them. The others are left alone, so that a new host name restarts no database.
+pub fn define_named_variables(jobs: &mut [&mut Job]) {
+    let variables = variables("", jobs);
+    for task in jobs.iter_mut().flat_map(|job| &mut job.task_groups).flat_map(|group| &mut group.tasks) {
+        let text = serde_json::json!([task.env, task.config, task.templates]).to_string();
+        for (name, value) in variables.iter().filter(|(name, _)| text.contains(name)) {
+            task.env.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+    }
+}
+
+/// Why a task would get the text `${FLOE_APP_URL}` in place of a URL.
+pub fn undefined_url(task: &Task) -> Option<String> {
+    let reference = format!("${{{URL_VARIABLE}}}");
+    let (name, _) = task.env.iter().find(|(_, value)| value.contains(&reference) && !task.env.contains_key(URL_VARIABLE))?;
+    Some(format!("env: {name} uses {reference}, which needs a service with a host name in the same file; or set {URL_VARIABLE} in env"))
 }
 
 fn services_mut(group: &mut TaskGroup) -> impl Iterator<Item = &mut Service> {
@@ -305,6 +329,17 @@ mod tests {
         let env = &site.task_groups[0].tasks[0].env;
         assert_eq!([&env[URL_VARIABLE], &env[STAGE_VARIABLE]], ["https://qa.a.com", "qa"]);
         assert_eq!(original_hosts("qa", &[&site]), [(&site, "SITE", "a.com".to_owned())]);
+    }
+
+    #[test]
+    fn production_gets_the_variables_that_it_names() {
+        let tasks = json!([{ "Env": { "SITE": "${FLOE_APP_URL}/x" } }, { "Config": { "args": ["echo $FLOE_STAGE"] } }, {}]);
+        let mut site = job(json!({ "Services": [{ "Hostnames": ["a.com"] }], "Tasks": tasks }));
+        assert!(undefined_url(&site.task_groups[0].tasks[0]).is_some());
+        define_named_variables(&mut [&mut site]);
+        let tasks = &site.task_groups[0].tasks;
+        let expected = json!([{ URL_VARIABLE: "https://a.com", "SITE": "${FLOE_APP_URL}/x" }, { STAGE_VARIABLE: "" }, {}]);
+        assert_eq!((json!(Vec::from_iter(tasks.iter().map(|task| &task.env))), undefined_url(&tasks[0])), (expected, None));
     }
 
     #[test]

@@ -2,11 +2,11 @@
 
 use crate::{Command, State};
 use floe_model::{
-    Job, JobKey, Namespace,
+    Job, JobKey, Namespace, VariableKey,
     app::{Mount, STAGE_SEPARATOR, mounts},
     network_policy::NamespaceKind,
     release::Release,
-    stage::STAGE_KEY,
+    stage::{STAGE_KEY, filled},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
@@ -182,6 +182,17 @@ impl State {
             (None, Some(_)) => NamespaceKind::App,
             (None, None) => NamespaceKind::Open,
         }
+    }
+
+    /// Whether the namespace is a stage that has production's data. A deploy stores its password before it copies any.
+    pub fn is_filled_stage(&self, namespace: &Namespace) -> bool {
+        let password = || VariableKey { namespace: namespace.clone(), path: filled::PASSWORD_VARIABLE.to_owned() };
+        self.stage_of(namespace).is_some() && self.variable(&password()).is_some()
+    }
+
+    /// Whether a periodic job must not launch, because it would act on a copy of production's data.
+    pub fn holds_launches(&self, key: &JobKey) -> bool {
+        self.is_filled_stage(&key.namespace) && self.job(key).is_some_and(|job| !filled::may_launch(job))
     }
 
     /// The namespaces that have the name of one of the app's stages, but another use: an operator's `shop--eu`, or the stage

@@ -150,7 +150,8 @@ impl Secrets {
         let mut lines = Vec::new();
         for (key, wanted) in self.variables.iter().filter(|(_, wanted)| !wanted.generated.is_empty()) {
             let created = self.create_in(key, wanted).await.with_context(|| format!("generate the secrets in {}", key.path))?;
-            lines.extend((!created.is_empty()).then(|| format!("Generated {} in {}", created.join(", "), key.path)));
+            let verb = if created.iter().any(|name| wanted.stated.contains_key(name)) { "Stored" } else { "Generated" };
+            lines.extend((!created.is_empty()).then(|| format!("{verb} {} in {}", created.join(", "), key.path)));
         }
         Ok(lines)
     }
@@ -181,21 +182,6 @@ impl Secrets {
             match wanted.client.put_variable(&variable, Some(variable.modify_index)).await {
                 Err(ApiError::Refused { status: 409, .. }) => ensure!(attempts < MAX_ATTEMPTS, "the variable is locked, or keeps changing"),
                 written => return Ok(written.map(|_| missing)?),
-            }
-        }
-    }
-}
-
-/// Lets each job generate the keys that the file's other jobs list for a variable which its templates read. The database of the short form
-/// has no `secret` block for the app's password, and `-job db` would otherwise wait for it.
-pub(super) fn share_keys(sources: &mut [Source]) {
-    let all: Vec<_> = sources.iter().map(|source| (source.job.namespace.clone(), source.directives.generated.clone())).collect();
-    for Source { job, directives, .. } in sources {
-        let templates = || job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(|task| &task.templates);
-        for (path, keys) in all.iter().filter(|(namespace, _)| *namespace == job.namespace).flat_map(|(_, generated)| generated) {
-            let is_read = |key: &&String| templates().any(|own| own.embedded_tmpl.contains(path) && own.embedded_tmpl.contains(*key));
-            for key in keys.iter().filter(is_read) {
-                directives.generated.entry(path.clone()).or_default().insert(key.clone());
             }
         }
     }

@@ -42,7 +42,10 @@ pub(super) fn run(global: &Global, args: &JobRunArgs) -> anyhow::Result<ExitCode
             if let Some(first) = sources.first() {
                 super::scope::before_run(global, &job_client(&client, &first.job), &sources, &args.file.file).await?;
                 super::staging::name_original_hosts(global, &sources);
-                super::staging::guard(global, &job_client(&client, &first.job), &mut sources, Default::default()).await?;
+                let own = job_client(&client, &first.job);
+                let guarded = super::staging::guard(global, &own, &mut sources, false).await?;
+                guarded.explain();
+                guarded.store(&own).await?;
             }
             super::generated::Secrets::of(&client, &sources).create().await?.into_iter().for_each(output::line);
             submit_all(&client, sources, args).await

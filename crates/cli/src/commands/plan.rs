@@ -30,7 +30,14 @@ const EXIT_CHANGES: u8 = 1;
 pub(crate) const EXIT_ERROR: u8 = 255;
 
 pub(super) fn command(global: &Global, args: &JobPlanArgs) -> ExitCode {
-    let planned = source::read_all(global, &args.file, None).and_then(|sources| block_on(plan(client(global)?, &sources, args)));
+    let planned = source::read_all(global, &args.file, None).and_then(|mut sources| {
+        let client = client(global)?;
+        block_on(async {
+            let own = sources.first().map_or_else(|| client.clone(), |first| source::job_client(&client, &first.job));
+            drop(super::staging::guard(global, &own, &mut sources, false).await?);
+            plan(client, &sources, args).await
+        })
+    });
     planned.unwrap_or_else(|error| {
         output::error(&error);
         ExitCode::from(EXIT_ERROR)

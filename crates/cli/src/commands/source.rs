@@ -154,8 +154,23 @@ pub(super) fn read_all(global: &Global, args: &JobFileArgs, options: Option<Buil
         // Run again from the web UI, the file would have the original's host names and volumes.
         sources.iter_mut().for_each(|source| source.submission = None);
     }
-    super::generated::share_keys(&mut sources);
+    share_keys(&mut sources);
     select(sources, &args.jobs)
+}
+
+/// Lets each job generate the keys that the file's other jobs list for a variable which its templates read. The database of the short form
+/// has no `secret` block for the app's password, and `-job db` would otherwise wait for it.
+fn share_keys(sources: &mut [Source]) {
+    let all: Vec<_> = sources.iter().map(|source| (source.job.namespace.clone(), source.directives.generated.clone())).collect();
+    for Source { job, directives, .. } in sources {
+        let templates = || job.task_groups.iter().flat_map(|group| &group.tasks).flat_map(|task| &task.templates);
+        for (path, keys) in all.iter().filter(|(namespace, _)| *namespace == job.namespace).flat_map(|(_, generated)| generated) {
+            let is_read = |key: &&String| templates().any(|own| own.embedded_tmpl.contains(path) && own.embedded_tmpl.contains(*key));
+            for key in keys.iter().filter(is_read) {
+                directives.generated.entry(path.clone()).or_default().insert(key.clone());
+            }
+        }
+    }
 }
 
 /// Gives the jobs the values of their `stages` blocks.
@@ -245,6 +260,7 @@ impl<'a> SourceFile<'a> {
     /// Prints the warnings, and pairs each job with this file's text.
     fn sources(&self, mut parsed: JobFile, is_built: bool) -> Vec<Source> {
         parsed.jobs.iter_mut().for_each(floe_admission::clear_unstated);
+        floe_model::stage::define_named_variables(&mut Vec::from_iter(&mut parsed.jobs));
         for warning in &parsed.warnings {
             output::warning(&warning.to_string());
         }

@@ -39,19 +39,37 @@ pub(super) fn queue_volumes(sources: &[Source]) -> Vec<String> {
     queues.flat_map(|source| filled::queue_volumes(&source.job)).map(|volume| volume.name).collect()
 }
 
-/// How a submission fills its stage.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Filling {
-    /// Whether it has `-from`.
-    pub(super) is_now: bool,
-    pub(super) is_dry_run: bool,
+/// What is left to do for a stage with production's data, once the plan of its jobs is accepted.
+#[derive(Default)]
+#[must_use]
+pub(super) struct Guarded {
+    /// The variable with a new password.
+    unstored: Option<Variable>,
+    lines: Vec<String>,
+    warning: Option<String>,
 }
 
-/// If the stage has production's data or is about to get it, gives its sites a password and suspends its crons.
-pub(super) async fn guard(global: &Global, client: &ApiClient, sources: &mut [Source], filling: Filling) -> anyhow::Result<()> {
-    let Some(stage) = &global.stage else { return Ok(()) };
-    let Some(password) = password(client, filling).await.context("find out whether the stage has production's data")? else {
-        return Ok(());
+impl Guarded {
+    /// Tells the user what differs from the file.
+    pub(super) fn explain(&self) {
+        self.lines.iter().for_each(output::line);
+        self.warning.iter().for_each(|text| output::warning(text));
+    }
+
+    /// Stores the password. From then on, ingress serves no open route of the stage, and its old crons do not launch.
+    pub(super) async fn store(&self, client: &ApiClient) -> anyhow::Result<()> {
+        if let Some(variable) = &self.unstored {
+            client.put_variable(variable, Some(variable.modify_index)).await.with_context(|| format!("write {PASSWORD_VARIABLE}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// If the stage has production's data, or gets it because the submission `has_from`, gives its sites a password and suspends its crons.
+pub(super) async fn guard(global: &Global, client: &ApiClient, sources: &mut [Source], has_from: bool) -> anyhow::Result<Guarded> {
+    let Some(stage) = &global.stage else { return Ok(Guarded::default()) };
+    let Some((password, unstored)) = password(client, has_from).await.context("find out whether the stage has production's data")? else {
+        return Ok(Guarded::default());
     };
     // The same salt keeps an unchanged job unchanged.
     let salt = Sha256::digest(client.namespace().unwrap_or_default()).first_chunk().copied().unwrap_or_default();
@@ -60,51 +78,51 @@ pub(super) async fn guard(global: &Global, client: &ApiClient, sources: &mut [So
         .format_for_version(bcrypt::Version::TwoA);
     let (mut has_password, mut suspended) = (false, Vec::new());
     for Source { job, directives, .. } in sources.iter_mut() {
-        has_password |= !directives.stages.public && filled::require_password(job, &hash);
-        suspended.extend((!directives.stages.crons && filled::suspend(job)).then(|| job.id.to_string()));
+        if directives.stages.public {
+            filled::publish(job);
+        }
+        has_password |= filled::require_password(job, &hash);
+        suspended.extend(filled::suspend(job, directives.stages.crons).then(|| job.id.to_string()));
     }
+    let mut lines = Vec::new();
     if has_password {
-        output::line(format!("The stage has production's data, so its site asks for the user {USER} and the password from:"));
-        output::line(format!("  floe var get -namespace {} -item {PASSWORD_KEY} {PASSWORD_VARIABLE}", client.namespace().unwrap_or(stage)));
+        lines.push(format!("The stage has production's data, so its site asks for the user {USER} and the password from:"));
+        lines.push(format!("  floe var get -namespace {} -item {PASSWORD_KEY} {PASSWORD_VARIABLE}", client.namespace().unwrap_or(stage)));
     }
     if !suspended.is_empty() {
-        output::line(format!("Suspended in the stage, unless the file has stages.crons = true: {}", suspended.join(", ")));
+        lines.push(format!("Suspended in the stage, unless the file has stages.crons = true: {}", suspended.join(", ")));
     }
     let queues = queue_volumes(sources);
-    if filling.is_now && !queues.is_empty() {
-        output::line(format!("Not copied, unless the file has stages.copy_redis = true: {}", queues.join(", ")));
+    if has_from && !queues.is_empty() {
+        lines.push(format!("Not copied, unless the file has stages.copy_redis = true: {}", queues.join(", ")));
     }
     let workers: Vec<_> = sources.iter().filter(|source| filled::is_worker(&source.job)).map(|source| source.job.id.as_str()).collect();
-    if filling.is_now && !workers.is_empty() {
-        output::warning(&format!("these workers run in the stage, and can act on the copied rows: {}", workers.join(", ")));
-    }
-    Ok(())
+    let warning = (has_from && !workers.is_empty())
+        .then(|| format!("these workers run in the stage, and can act on the copied rows: {}", workers.join(", ")));
+    Ok(Guarded { unstored, lines, warning })
 }
 
-/// The stage's password, which it generates if necessary; `None` if the stage has never been filled.
-async fn password(client: &ApiClient, filling: Filling) -> anyhow::Result<Option<String>> {
+/// The stage's password, and the variable to store if it is new; `None` if the stage has never been filled.
+async fn password(client: &ApiClient, has_from: bool) -> anyhow::Result<Option<(String, Option<Variable>)>> {
     let read = async || match client.variable(PASSWORD_VARIABLE).await {
         Err(error) if error.is_not_found() => Ok(None),
         found => found.map(Some),
     };
     let stored = match read().await {
         // A token that only deploys is enough for a stage without production's data.
-        Err(ApiError::Refused { status: 403, .. }) if !filling.is_now && !was_filled(client).await? => return Ok(None),
+        Err(ApiError::Refused { status: 403, .. }) if !has_from && !was_filled(client).await? => return Ok(None),
         stored => stored?,
     };
     if let Some(password) = stored.as_ref().and_then(|variable| variable.items.get(PASSWORD_KEY)).filter(|own| !own.is_empty()) {
-        return Ok(Some(password.clone()));
+        return Ok(Some((password.clone(), None)));
     }
-    if stored.is_none() && !filling.is_now && !was_filled(client).await? {
+    if stored.is_none() && !has_from && !was_filled(client).await? {
         return Ok(None);
     }
     let (password, mut variable) =
         (random_value()?, stored.unwrap_or(Variable { path: PASSWORD_VARIABLE.to_owned(), ..Variable::default() }));
     variable.items.insert(PASSWORD_KEY.to_owned(), password.clone());
-    if !filling.is_dry_run {
-        client.put_variable(&variable, Some(variable.modify_index)).await.with_context(|| format!("write {PASSWORD_VARIABLE}"))?;
-    }
-    Ok(Some(password))
+    Ok(Some((password, Some(variable))))
 }
 
 /// Whether a release has filled the stage from another namespace. That covers a stage whose password was deleted.

@@ -58,7 +58,7 @@ pub(crate) fn assert_untouched(agent: &Agent, running: &RunningWebAlloc) {
 fn assert_keeps_serving(stop: impl Fn(&Agent) + Send + Sync) {
     world(|world| {
         let agent = world.start_agent("n1");
-        let job = web("web").with_service("web", &["a"]);
+        let job = web("web").published().with_service("web", &["a"]);
         let running = start_serving(&agent, &job);
         let load = LoadGenerator::start(SocketAddr::new(HOST.into(), running.port));
         for _ in 0..3 {

@@ -10,6 +10,7 @@ use floe_model::{
     container_network::is_isolated,
     disconnect::group_of,
     network_policy::{NamespaceKind, Party, Policy, ports_of},
+    scratch::ScratchSetup,
 };
 use floe_network::{Attachment, FilterGaps};
 use floe_node::paths::{fetcher_id, shim_id};
@@ -152,6 +153,11 @@ impl PacketFilter {
         self.catalog.borrow().policy().is_enforced
     }
 
+    /// Whether public sources are refused at the ports that jobs have not published.
+    pub(super) fn has_private_ports(&self) -> bool {
+        self.is_enforced() && !self.local.publishes_all_ports
+    }
+
     /// A task that needs the filter does not start without it. For the others, it is the node's problem.
     fn check(&self, is_needed: bool, gap: Result<Option<String>, String>) -> Result<(), String> {
         match gap.unwrap_or_else(Some).filter(|_| is_needed && self.is_enforced()) {
@@ -172,7 +178,7 @@ impl PacketFilter {
             allocs.insert(alloc.id.clone(), Arc::new(alloc.clone()));
             let party = group_of(alloc).map(|group| Party::of(&alloc.namespace, kind, group)).unwrap_or_default();
             // The store of the archives, from which a stage is filled, may be one of the cluster's apps.
-            let reads_archive = crate::steps::scratch_setup(alloc).is_some_and(|setup| setup.archive.is_some());
+            let reads_archive = ScratchSetup::of(alloc).is_some_and(|setup| setup.archive.is_some());
             Member {
                 party,
                 is_trusted: reads_archive || (kind != NamespaceKind::Stage && self.runs_ingress(alloc)),

@@ -27,7 +27,7 @@ use floe_model::{
     Node,
     container_network::TASK_BRIDGE,
     host_network::NETWORK_PROBLEMS,
-    network_policy::{ADDRESSES_ATTRIBUTE, REFUSED_ATTRIBUTE},
+    network_policy::{ADDRESSES_ATTRIBUTE, PRIVATE_PORTS_ATTRIBUTE, REFUSED_ATTRIBUTE},
 };
 use floe_network::{AttachRequest, Network};
 use std::{
@@ -85,6 +85,7 @@ async fn run(filter: &PacketFilter, registry: &Registry, service_problem: Option
         if let Some(network) = &host.network {
             let mut problems = maintain(network, &interfaces).await;
             problems.extend(service_problem.clone().into_iter().chain(filter.problem().await));
+            set_attribute(host, PRIVATE_PORTS_ATTRIBUTE, filter.has_private_ports().then(|| true.to_string()));
             match network.refused_connections().await {
                 Ok(seen) => set_attribute(host, REFUSED_ATTRIBUTE, refusals.update(seen, filter.is_enforced(), Instant::now())),
                 // Expected while a firewall is reloaded.

@@ -2,6 +2,7 @@
 
 use super::step::{Launch, Step, TaskHook};
 use floe_model::Allocation;
+use floe_model::scratch::ScratchSetup;
 
 pub(super) fn is_console(alloc: &Allocation) -> bool {
     alloc.job.as_ref().is_some_and(|job| job.is_console())
@@ -15,7 +16,7 @@ impl Step for Console {
             let spec = &mut launch.draft.spec;
             match spec.driver {
                 _ if !is_console(&launch.alloc) => {}
-                _ if super::scratch::setup(&launch.alloc).is_some_and(|setup| !setup.is_idle || setup.task != launch.draft.task.name) => {}
+                _ if ScratchSetup::of(&launch.alloc).is_some_and(|setup| !setup.is_idle || setup.task != launch.draft.task.name) => {}
                 floe_runtime::Driver::RawExec => (spec.command, spec.args) = ("sleep".to_owned(), vec![i32::MAX.to_string()]),
                 _ => {
                     spec.options.idle = true;

@@ -39,7 +39,6 @@ mod volume_files;
 
 pub(crate) use images::{inspect_image, kept as image_files, remove_scratch, stray::check_restart as check_database_restart};
 pub(crate) use network_volumes::unmount_orphaned_shares;
-pub(crate) use scratch::setup as scratch_setup;
 pub(crate) use step::{Cleanup, Launch, Preparation, Restoration, Step};
 
 use crate::components::Components;

@@ -5,7 +5,7 @@ use crate::{host::Host, task::error::LaunchError};
 use floe_errors::IfExists;
 use floe_model::{
     Allocation,
-    scratch::{SETUP_KEY, ScratchSetup, volume_name},
+    scratch::{ScratchSetup, volume_name},
     validate::mount_path,
 };
 use floe_runtime::{MAX_OOM_SCORE_ADJ, TaskSpec, Volume};
@@ -22,11 +22,6 @@ pub(super) struct Scratch {
     pub(super) temporary: OnceLock<Vec<PathBuf>>,
 }
 
-/// `None` unless this is the allocation of a scratch job.
-pub(crate) fn setup(alloc: &Allocation) -> Option<ScratchSetup> {
-    serde_json::from_str(alloc.job.as_ref().filter(|job| job.scratch_operation().is_some())?.meta.get(SETUP_KEY)?).ok()
-}
-
 /// The path of the named volume that stands for each entry of the setup.
 fn paths(host: &Host, alloc: &Allocation, setup: &ScratchSetup) -> Vec<PathBuf> {
     let directory = host.paths.named_volumes(alloc.namespace.as_str());
@@ -35,7 +30,7 @@ fn paths(host: &Host, alloc: &Allocation, setup: &ScratchSetup) -> Vec<PathBuf> 
 
 /// The staging directory that takes the place of a named volume's `path`, or else that path.
 pub(super) fn redirect(host: &Host, alloc: &Allocation, path: &Path) -> Result<PathBuf, String> {
-    let setup = setup(alloc).unwrap_or_default();
+    let setup = ScratchSetup::of(alloc).unwrap_or_default();
     match setup.volumes.iter().zip(paths(host, alloc, &setup)).find(|(volume, own)| own == path && !volume.staged.is_empty()) {
         Some((volume, _)) => scratch_directory(host.paths.data_dir(), &volume.operation, &alloc.namespace),
         None => Ok(path.to_owned()),
@@ -44,7 +39,7 @@ pub(super) fn redirect(host: &Host, alloc: &Allocation, path: &Path) -> Result<P
 
 impl Scratch {
     fn remember(&self, alloc: &Allocation) {
-        self.temporary.get_or_init(|| setup(alloc).map(|setup| paths(&self.host, alloc, &setup)).unwrap_or_default());
+        self.temporary.get_or_init(|| ScratchSetup::of(alloc).map(|setup| paths(&self.host, alloc, &setup)).unwrap_or_default());
     }
 }
 
@@ -61,7 +56,7 @@ impl Step for Scratch {
 
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
-            let Some(setup) = setup(&launch.alloc) else { return Ok(()) };
+            let Some(setup) = ScratchSetup::of(&launch.alloc) else { return Ok(()) };
             for (volume, path) in setup.volumes.iter().zip(paths(&self.host, &launch.alloc, &setup)) {
                 let destinations = volume.destinations.get(&launch.draft.task.name).into_iter().flatten();
                 let destinations: Vec<_> = destinations.map(|path| launch.draft.env.substitute(path)).collect();

@@ -44,7 +44,7 @@ pub(super) fn encrypt(recipient: &Recipient, plaintext: &[u8]) -> Result<Vec<u8>
     let ephemeral = cipher::random::<32>()?;
     let file_key = cipher::random::<FILE_KEY_BYTES>()?;
     let nonce = cipher::random::<PAYLOAD_NONCE_BYTES>()?;
-    let share = x25519_dalek::x25519(*ephemeral, x25519_dalek::X25519_BASEPOINT_BYTES);
+    let share = crate::x25519_public_key(&ephemeral);
     let wrap_key = wrap_key(&ephemeral, &recipient.0, &share, &recipient.0)?;
     let body = cipher::seal_once(&wrap_key, [0; aead::NONCE_LEN], file_key.as_slice());
     let mut file = format!("{VERSION}{STANZA}{}\n{}\n{MAC}", BASE64.encode(share), BASE64.encode(body));

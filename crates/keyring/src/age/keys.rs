@@ -44,7 +44,7 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub(super) fn new(secret: Zeroizing<[u8; KEY_BYTES]>) -> Self {
-        let recipient = Recipient(x25519_dalek::x25519(*secret, x25519_dalek::X25519_BASEPOINT_BYTES));
+        let recipient = Recipient(crate::x25519_public_key(&secret));
         Self { secret, recipient }
     }
 

@@ -28,12 +28,14 @@ wire! {
         "Reset" reset: bool,
         "Enforced" is_enforced: bool,
         "Namespaces" namespaces: Vec<(Namespace, Option<NamespaceKind>)>,
+        /// The whole list, if it has changed.
+        "Filled" filled: Option<Vec<Namespace>>,
         "Callees" callees: Vec<(AllocId, Option<Callee>)>,
         "Machines" machines: Vec<(NodeId, Option<Machine>)>,
     }
 }
 
-type Rows<K, V> = Arc<BTreeMap<K, Arc<V>>>;
+type SharedRows<K, V> = Arc<BTreeMap<K, Arc<V>>>;
 
 /// Clones share their rows.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -41,11 +43,13 @@ pub struct Policy {
     /// Whether nodes refuse connections, or only report them.
     pub is_enforced: bool,
     /// All namespaces, so that a node can tell an open one from one that it has not heard of.
-    pub namespaces: Rows<Namespace, NamespaceKind>,
+    pub namespaces: SharedRows<Namespace, NamespaceKind>,
+    /// The stages that have production's data.
+    pub filled: Arc<Vec<Namespace>>,
     /// The allocations that are [guarded](Party::is_guarded).
-    pub callees: Rows<AllocId, Callee>,
+    pub callees: SharedRows<AllocId, Callee>,
     /// The machines whose addresses a filter needs.
-    pub machines: Rows<NodeId, Machine>,
+    pub machines: SharedRows<NodeId, Machine>,
 }
 
 impl Policy {
@@ -66,12 +70,14 @@ impl Policy {
         let mut namespaces = changes(&base.namespaces, &self.namespaces).into_iter();
         let mut callees = changes(&base.callees, &self.callees).into_iter();
         let mut machines = changes(&base.machines, &self.machines).into_iter();
-        let is_changed = old.is_none_or(|old| old.is_enforced != self.is_enforced);
+        let mut filled = (base.filled != self.filled).then(|| self.filled.to_vec());
+        let is_changed = filled.is_some() || old.is_none_or(|old| old.is_enforced != self.is_enforced);
         while namespaces.len() + callees.len() + machines.len() > 0 || (is_changed && updates.is_empty()) {
             updates.push(PolicyUpdate {
                 reset: old.is_none() && updates.is_empty(),
                 is_enforced: self.is_enforced,
                 namespaces: namespaces.by_ref().take(MAX_ROWS).collect(),
+                filled: filled.take(),
                 callees: callees.by_ref().take(MAX_ROWS).collect(),
                 machines: machines.by_ref().take(MAX_ROWS).collect(),
             });
@@ -85,13 +91,16 @@ impl Policy {
             *self = Self::default();
         }
         self.is_enforced = update.is_enforced;
+        if let Some(filled) = update.filled {
+            self.filled = Arc::new(filled);
+        }
         change(&mut self.namespaces, update.namespaces);
         change(&mut self.callees, update.callees);
         change(&mut self.machines, update.machines);
     }
 }
 
-fn changes<K: Ord + Clone, V: Clone + PartialEq>(old: &Rows<K, V>, new: &Rows<K, V>) -> Vec<(K, Option<V>)> {
+fn changes<K: Ord + Clone, V: Clone + PartialEq>(old: &SharedRows<K, V>, new: &SharedRows<K, V>) -> Vec<(K, Option<V>)> {
     if Arc::ptr_eq(old, new) {
         return Vec::new();
     }
@@ -100,7 +109,7 @@ fn changes<K: Ord + Clone, V: Clone + PartialEq>(old: &Rows<K, V>, new: &Rows<K,
     written.map(|(key, row)| (key.clone(), Some(V::clone(row)))).chain(deleted).collect()
 }
 
-fn change<K: Ord + Clone, V>(rows: &mut Rows<K, V>, changes: Vec<(K, Option<V>)>) {
+fn change<K: Ord + Clone, V>(rows: &mut SharedRows<K, V>, changes: Vec<(K, Option<V>)>) {
     for (key, row) in changes {
         match row {
             Some(row) => Arc::make_mut(rows).insert(key, Arc::new(row)),
@@ -124,6 +133,7 @@ mod tests {
             Policy::default(),
             policy(0..0, NamespaceKind::Open, true),
             policy(0..3, NamespaceKind::Open, true),
+            Policy { filled: Arc::new(vec!["1".into()]), ..policy(0..3, NamespaceKind::Open, true) },
             policy(2..2 * MAX_ROWS + 9, NamespaceKind::Stage, false),
         ];
         for (old, new) in all.iter().flat_map(|old| all.iter().map(move |new| (old, new))) {

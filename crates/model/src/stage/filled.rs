@@ -16,17 +16,44 @@ pub const PASSWORD_KEY: &str = "PASSWORD";
 /// The user name that goes with it.
 pub const USER: &str = "stage";
 
-/// Puts a password in front of the routes that admit everyone. Returns whether there are any.
-pub fn require_password(job: &mut Job, hash: &str) -> bool {
-    let is_open = |rules: Option<&Ingress>| rules.is_none_or(|rules| rules.allow.is_empty() && rules.basic_auth.is_empty());
-    let routed = job.task_groups.iter_mut().flat_map(services_mut).filter(|service| service.all_hostnames().next().is_some());
-    let open = routed.filter(|service| is_open(service.ingress.as_deref()));
-    open.map(|service| service.ingress.get_or_insert_default().basic_auth.insert(USER.to_owned(), hash.to_owned())).count() > 0
+/// The key of a periodic job's `meta` which says that its file lets it run in such a stage.
+const CRON_KEY: &str = "floe_stage_cron";
+
+/// Whether a route's job has not said who may visit it.
+pub fn is_open(rules: &Ingress) -> bool {
+    rules.allow.is_empty() && rules.basic_auth.is_empty()
 }
 
-/// Suspends a periodic job, unless its file states `enabled`. Returns whether it did.
-pub fn suspend(job: &mut Job) -> bool {
-    job.periodic.iter_mut().filter(|periodic| periodic.enabled.is_none()).map(|periodic| periodic.enabled = Some(false)).count() > 0
+fn open_routes(job: &mut Job) -> impl Iterator<Item = &mut Ingress> {
+    let routed = job.task_groups.iter_mut().flat_map(services_mut).filter(|service| service.all_hostnames().next().is_some());
+    routed.map(|service| &mut **service.ingress.get_or_insert_default()).filter(|rules| is_open(rules))
+}
+
+/// Puts a password in front of the open routes. Returns whether there are any.
+pub fn require_password(job: &mut Job, hash: &str) -> bool {
+    open_routes(job).map(|rules| rules.basic_auth.insert(USER.to_owned(), hash.to_owned())).count() > 0
+}
+
+/// States that the open routes admit everyone, because ingress does not serve them otherwise.
+pub fn publish(job: &mut Job) {
+    open_routes(job).for_each(|rules| rules.allow = ["0.0.0.0/0", "::/0"].map(str::to_owned).into());
+}
+
+/// Suspends a periodic job, unless it `is_wanted` or its file states `enabled`. Returns whether it did.
+pub fn suspend(job: &mut Job, is_wanted: bool) -> bool {
+    let Some(periodic) = &mut job.periodic else { return false };
+    let suspends = !is_wanted && periodic.enabled.is_none();
+    if suspends {
+        periodic.enabled = Some(false);
+    } else {
+        job.meta.insert(CRON_KEY.to_owned(), true.to_string());
+    }
+    suspends
+}
+
+/// Whether a periodic job may launch in such a stage. A version from before the stage was filled may not.
+pub fn may_launch(job: &Job) -> bool {
+    job.meta.contains_key(CRON_KEY)
 }
 
 /// The volumes of a job that runs Redis or Valkey. A copy would have production's queue, which the stage's workers then run.
@@ -69,7 +96,7 @@ mod tests {
                 usize::from(expected)
             );
         }
-        let suspends = |periodic| suspend(&mut job(json!({ "Periodic": periodic })));
+        let suspends = |periodic| suspend(&mut job(json!({ "Periodic": periodic })), false);
         assert_eq!([json!({}), json!({ "Enabled": true }), json!(null)].map(suspends), [true, false, false]);
     }
 

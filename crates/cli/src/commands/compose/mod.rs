@@ -194,6 +194,7 @@ fn parse(conversion: &Conversion, project: &Project, stage: Option<&str>) -> any
         }
     }
     jobs.iter_mut().for_each(floe_admission::clear_unstated);
+    floe_model::stage::define_named_variables(&mut Vec::from_iter(&mut jobs));
     if let Some(stage) = stage {
         floe_model::stage::apply_to_app(project.app.as_deref(), stage, &mut jobs.iter_mut().collect::<Vec<_>>())
             .map_err(|reason| anyhow!(reason))?;

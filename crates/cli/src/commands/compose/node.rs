@@ -233,9 +233,7 @@ impl Target {
         let (name, mut all) = (&self.name, Vec::new());
         if let Some(node) = &self.node {
             all.extend(lacks(node, jobs));
-            if self.has_open_guarded_port(jobs)
-                && (host_network::has_public_default(node) || node.attributes.contains_key(host_network::EXPOSED_ADDRESS))
-            {
+            if self.has_open_guarded_port(jobs) && exposes_dynamic_ports(node) {
                 all.push(format!(
                     "the port behind a protected route would be public on node {name}: {}",
                     host_network::private_ports_advice(node)
@@ -248,7 +246,13 @@ impl Target {
 
     /// The services of a spread project, and so its database, listen on ports of their nodes.
     fn obstacle_to_spreading(&self, node: &Node) -> Option<String> {
-        let reason = if host_network::has_public_default(node) || node.attributes.contains_key(host_network::EXPOSED_ADDRESS) {
+        let reason = if host_network::has_public_default(node) {
+            format!(
+                "the services would call each other over the public address of node {}: {}",
+                node.name,
+                host_network::private_ports_advice(node)
+            )
+        } else if exposes_dynamic_ports(node) {
             format!("the services' ports would be public on node {}: {}", node.name, host_network::private_ports_advice(node))
         } else if node.name == self.name && !node.attributes.contains_key(PEER_NAMES_ATTRIBUTE) {
             format!("node {} runs an older version, or has no service addresses: see floe node status", node.name)
@@ -279,7 +283,7 @@ impl Target {
             .map(|(network, node)| format!("the services of network {network:?} on node {node} cannot be resolved from node {name}"))
             .collect();
         all.extend(self.cut_grace_period(jobs));
-        let open: Vec<_> = self.pool.iter().filter(|node| host_network::binds_wildcard(node)).collect();
+        let open: Vec<_> = self.pool.iter().filter(|node| host_network::binds_wildcard(node) && !has_private_ports(node)).collect();
         all.extend(open.first().map(|node| {
             let names = Vec::from_iter(open.iter().map(|node| node.name.as_str()).collect::<BTreeSet<_>>()).join(", ");
             format!("x-floe.spread: the services' ports are open on all addresses of {names}: {}", host_network::private_ports_advice(node))
@@ -289,7 +293,7 @@ impl Target {
             return all;
         };
         if host_network::binds_wildcard(node) {
-            all.extend(self.has_open_guarded_port(jobs).then(|| {
+            all.extend((self.has_open_guarded_port(jobs) && !has_private_ports(node)).then(|| {
                 format!(
                     "the port behind a protected route is open on all addresses of node {name}: {}",
                     host_network::private_ports_advice(node)
@@ -312,6 +316,15 @@ async fn neighbours(client: &ApiClient, jobs: &[Job], running: &Running) -> Resu
             networks(job).filter(|network| shared.contains(network)).filter_map(|network| Some((network, pinned_node(job)?.to_owned())))
         })
         .collect())
+}
+
+fn has_private_ports(node: &Node) -> bool {
+    node.attributes.contains_key(floe_model::network_policy::PRIVATE_PORTS_ATTRIBUTE)
+}
+
+/// Whether the internet reaches the node's dynamic ports.
+fn exposes_dynamic_ports(node: &Node) -> bool {
+    !has_private_ports(node) && (host_network::has_public_default(node) || node.attributes.contains_key(host_network::EXPOSED_ADDRESS))
 }
 
 /// What the node lacks for the jobs, with the lines that grant it.

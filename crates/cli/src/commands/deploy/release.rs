@@ -12,8 +12,7 @@ use crate::{
         scope::Query,
         short_form,
         source::{Source, job_client},
-        staging::{self, Filling},
-        unreachable, volume,
+        staging, unreachable, volume,
     },
     output,
 };
@@ -104,8 +103,7 @@ impl Deploy<'_> {
         if !self.args.dry_run {
             staging::copy_images(self.global, &own, &sources).await?;
         }
-        staging::guard(self.global, &own, &mut sources, Filling { is_now: self.args.from.is_some(), is_dry_run: self.args.dry_run })
-            .await?;
+        let guarded = staging::guard(self.global, &own, &mut sources, self.args.from.is_some()).await?;
         let steps = self.steps(&sources);
         let groups = by_place(self.client, sources);
         ensure!(
@@ -123,6 +121,10 @@ impl Deploy<'_> {
             );
             let planned = client.call(endpoint::PlanRelease, &query, &request).await.map_err(|error| renamed(error, sources))?.value;
             plans.push_back((client, sources, request, planned));
+        }
+        guarded.explain();
+        if !self.args.dry_run {
+            guarded.store(&own).await?;
         }
         while let Some((client, sources, request, planned)) = plans.pop_front() {
             let code = self.release(client, sources, (&request, &query), &planned).await?;

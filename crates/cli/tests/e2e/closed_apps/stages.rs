@@ -52,6 +52,8 @@ fn a_filled_stage_has_a_password_no_crons_and_no_queue_until_its_file_says_so() 
         assert_eq!(variables("-stage pr-1").trim(), "https://pr-1.shop.example.com harmless localhost pr-1");
         assert_eq!(variables("").trim(), "https://shop.example.com marked smtp.example.com");
         assert_eq!(state("pr-1"), expected(0, [true, false, false]));
+        site.sh("! floe deploy -stage pr-2 -from nowhere && floe deploy -stage pr-2").ok();
+        assert_eq!(state("pr-2"), expected(0, [true, false, false]));
 
         let said = site.sh("floe deploy -stage qa -from shop 2>&1").ok();
         assert_contains(&said, &["can act on the copied rows: mail\n", "stages.crons = true: invoice", "stages.copy_redis = true: redis"]);
@@ -69,6 +71,27 @@ fn a_filled_stage_has_a_password_no_crons_and_no_queue_until_its_file_says_so() 
         site.write("jobs.nix", &SHOP.replace("STAGES", "public = true; crons = true; copy_redis = true;"));
         site.sh("floe deploy -stage demo -from shop").ok();
         assert_eq!(state("demo"), expected(0, [true, true, true]));
+    });
+}
+
+#[test]
+fn a_cron_from_before_the_stage_was_filled_does_not_launch() {
+    world(|world| {
+        let site = Site::new(world, signing_agent(world, "n1").start(), None);
+        let task = r#"{ driver = "exec"; config.command = "/bin/true"; constraint = { attribute = "\${node.class}"; value = "none"; }; }"#;
+        site.write("jobs.nix", &format!(r#"{{ job.c = {{ type = "batch"; periodic.crons = [ "* * * * * * *" ]; task.t = {task}; }}; }}"#));
+        site.sh("floe job run jobs.nix; floe stage create qa; floe job run -stage qa jobs.nix").ok();
+        let runs = |namespace: &str| site.agent.api().get(&format!("/v1/jobs?namespace={namespace}")).as_array().unwrap().len();
+        let wait_for_runs = |namespace: &str| {
+            let before = runs(namespace);
+            eventually("the cron launches twice", || (runs(namespace) >= before + 2).then_some(()));
+        };
+        wait_for_runs("qa");
+        eventually("the stage is marked", || site.sh("floe var set -stage qa stage/login PASSWORD=x").code.filter(|code| *code == 0));
+        wait_for_runs("default");
+        let held = runs("qa");
+        wait_for_runs("default");
+        assert_eq!(runs("qa"), held);
     });
 }
 

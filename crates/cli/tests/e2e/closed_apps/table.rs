@@ -99,10 +99,10 @@ impl<'w> Lab<'w> {
                 (c["client"]["advertise_ip"], c["client"]["bridge_network_subnet_ipv6"]) = (json!(host.ip()), json!("fd00:f10e::/64"));
             })
         };
-        let server = agent("n1", n1).start();
+        let ingress = |name: &str| json!({ "directory": world.file(&format!("caddy-{name}/unused"), "").parent() });
+        let server = agent("n1", n1).set(|c| c["client"]["ingress"] = ingress("n1")).start();
         agent("n2", n2).client_of(&server).start();
-        let caddy = world.file("caddy/unused", "").parent().unwrap().to_owned();
-        agent("n3", n3).set(|c| c["client"]["ingress"] = json!({ "directory": caddy })).client_of(&server).start();
+        agent("n3", n3).set(|c| c["client"]["ingress"] = ingress("n3")).client_of(&server).start();
         [(n3, "[::]:80"), (n2, "[::]:9001"), (internet, "[::]:9000")].into_iter().for_each(|(host, address)| serve(host, address));
 
         let site = Site::new(world, server, Some(n1));

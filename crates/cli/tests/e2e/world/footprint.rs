@@ -86,7 +86,10 @@ impl Footprint {
             t.strip_prefix("table ip ").or_else(|| t.strip_prefix("table ip6 ")).is_some_and(|name| {
                 // The service addresses, the filter and DNS stay, so that they keep working while the agent is stopped.
                 is_agent_bridge(name.trim_end_matches("-dns"))
-                    || ["-services", "-isolation"].iter().filter_map(|suffix| name.split_once(suffix)).any(|(bridge, _)| is_agent_bridge(bridge))
+                    || ["-services", "-isolation"]
+                        .iter()
+                        .filter_map(|suffix| name.split_once(suffix))
+                        .any(|(bridge, _)| is_agent_bridge(bridge))
             })
         });
         add("mount", &self.mounts, &before.mounts, &|_| false);

@@ -17,6 +17,7 @@ use crate::{
     host::Host,
     task::error::LaunchError,
 };
+use floe_model::scratch::ScratchSetup;
 use floe_model::{Allocation, disconnect::group_of};
 use floe_node::link::Link;
 use floe_runtime::TaskSpec;
@@ -75,7 +76,7 @@ impl Step for Database {
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
             let (store, task) = (self.store.borrow().clone(), launch.draft.task.name.clone());
-            if let Some(point) = super::scratch::setup(&launch.alloc).filter(|setup| setup.task == task).and_then(|setup| setup.archive) {
+            if let Some(point) = ScratchSetup::of(&launch.alloc).filter(|setup| setup.task == task).and_then(|setup| setup.archive) {
                 member::prepare_recovery(launch, store, point).await?;
             } else if is_database(launch) {
                 if let Some(warning) = member::prepare(launch, store).await? {

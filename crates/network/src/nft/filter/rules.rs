@@ -83,7 +83,9 @@ fn fixed_chains(table: Ruleset<'_>, shape: Shape) -> Vec<(&'static str, Option<I
     let link_local = family.pick(None, Some(vec![to_bridge(), expr::destination_is_in(link_local_range().to_any_family())]));
     let open = lookups(family, CLOSED, None).into_iter().chain(link_local).map(stop).chain([always(accept())]);
 
-    let ingress = [vec![was_sent_to(family, INGRESS, false)], vec![expr::destination_is_local(), was_sent_to(family, INGRESS, true)]];
+    // Port 80 of a service address is local too, once it is translated to a task in the node's network.
+    let on_any_address = vec![expr::destination_is_local(), expr::connection_is_direct(), was_sent_to(family, INGRESS, true)];
+    let ingress = [vec![was_sent_to(family, INGRESS, false)], on_any_address];
     let to_machine = vec![expr::load_destination_address(family), expr::is_member(MACHINES)];
     // The output hook names the interface of the destination before its translation. Docker's ports are translated too.
     let inside = [to_machine, expr::destination_is_local(), to_bridge(), expr::connection_was_translated()];

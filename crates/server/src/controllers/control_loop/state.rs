@@ -369,7 +369,9 @@ impl LeaderState {
             self.broker.enqueue(eval, now);
         }
         for launch in self.launcher.due(now, monotonic_now) {
-            self.propose(launch);
+            if !matches!(&launch, Command::LaunchChild(child) if view.holds_launches(&child.parent)) {
+                self.propose(launch);
+            }
         }
         if let Some(stall) = self.stalled.take() {
             self.progress.grant(view, stall, monotonic_now);

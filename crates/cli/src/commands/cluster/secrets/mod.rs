@@ -253,7 +253,7 @@ impl SecretStore {
                 crate::output::note(&format!("Created the host's WireGuard key {}", path.display()));
             }
         }
-        Ok(BASE64_STANDARD.encode(x25519_dalek::x25519(*key, x25519_dalek::X25519_BASEPOINT_BYTES)))
+        Ok(BASE64_STANDARD.encode(floe_keyring::x25519_public_key(&key)))
     }
 
     /// Creates the bootstrap secret and the keyring key if they are missing. Returns the paths of the new files.
