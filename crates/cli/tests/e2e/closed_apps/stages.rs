@@ -52,7 +52,8 @@ fn a_filled_stage_has_a_password_no_crons_and_no_queue_until_its_file_says_so() 
         assert_eq!(variables("-stage pr-1").trim(), "https://pr-1.shop.example.com harmless localhost pr-1");
         assert_eq!(variables("").trim(), "https://shop.example.com marked smtp.example.com");
         assert_eq!(state("pr-1"), expected(0, [true, false, false]));
-        site.sh("! floe deploy -stage pr-2 -from nowhere && floe deploy -stage pr-2").ok();
+        site.sh("floe deploy -stage pr-2 -from '*'").fails(1, &["-from names one namespace"]);
+        site.sh("floe deploy -stage pr-2").ok();
         assert_eq!(state("pr-2"), expected(0, [true, false, false]));
 
         let said = site.sh("floe deploy -stage qa -from shop 2>&1").ok();
