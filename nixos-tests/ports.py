@@ -16,7 +16,7 @@ share_secrets([server1])
 wait_for("the cluster has a leader", lambda: leader(server1) == "server1")
 let_in(client1, server1)
 wait_for("the node is ready", lambda: ready(server1) == ["client1"])
-server1.succeed("floe deploy /etc/jobs/shop.json >&2", timeout=180)
+server1.succeed("floe job run /etc/jobs/shop.json >&2", timeout=180)
 dynamic = ask(server1, "/v1/service/dynamic?namespace=shop")[0]["Port"]
 pid = client1.succeed("pgrep --oldest --full 'httpd -f -p 800[0]'").strip()
 bridged = client1.succeed(f"nsenter --net --target {pid} ip -4 -o address show eth0").split()[3].split("/")[0]
