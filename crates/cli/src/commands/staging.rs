@@ -63,6 +63,20 @@ impl Guarded {
         }
         Ok(())
     }
+
+    /// Stores the password for a release that is about to `start`, and deletes a new one again if the servers refuse that.
+    pub(super) async fn around<T>(&self, client: &ApiClient, start: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+        self.store(client).await?;
+        let started = start.await;
+        let is_refused = started.as_ref().is_err_and(|error| matches!(error.downcast_ref(), Some(ApiError::Refused { status: ..500, .. })));
+        if is_refused && self.unstored.as_ref().is_some_and(|variable| variable.modify_index == 0) {
+            client
+                .delete_variable(PASSWORD_VARIABLE, None)
+                .await
+                .with_context(|| format!("delete {PASSWORD_VARIABLE} after a refused release"))?;
+        }
+        started
+    }
 }
 
 /// If the stage has production's data, or gets it because the submission `has_from`, gives its sites a password and suspends its crons.

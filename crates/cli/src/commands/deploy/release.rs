@@ -123,11 +123,8 @@ impl Deploy<'_> {
             plans.push_back((client, sources, request, planned));
         }
         guarded.explain();
-        if !self.args.dry_run {
-            guarded.store(&own).await?;
-        }
         while let Some((client, sources, request, planned)) = plans.pop_front() {
-            let code = self.release(client, sources, (&request, &query), &planned).await?;
+            let code = self.release(client, sources, (&request, &query), &planned, &guarded).await?;
             if code != ExitCode::SUCCESS {
                 for (client, ..) in &plans {
                     output::line(format!("Not deployed: the jobs of namespace {:?}", client.namespace().unwrap_or(DEFAULT_NAMESPACE)));
@@ -158,6 +155,7 @@ impl Deploy<'_> {
         sources: &[Source],
         (request, query): (&ReleaseRequest, &Query),
         planned: &ReleaseResponse,
+        guarded: &staging::Guarded,
     ) -> anyhow::Result<ExitCode> {
         let args = self.args;
         let mut shown = planned.clone();
@@ -168,7 +166,7 @@ impl Deploy<'_> {
         if args.dry_run {
             return Ok(ExitCode::SUCCESS);
         }
-        let started = start(client, request, query, planned).await?;
+        let started = guarded.around(client, start(client, request, query, planned)).await?;
         let mut report = release::Report::default();
         let release = release::await_data(client, started, &mut report).await?;
         let unchanged: Vec<_> =

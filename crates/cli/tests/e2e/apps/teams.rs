@@ -106,6 +106,10 @@ fn a_token_for_previews_reads_nothing_of_production() {
             for line in refused {
                 ci(&format!("floe {line}")).fails(1, &["Permission denied"]);
             }
+            assert!(
+                !ci("floe stage create pr-2; floe var list -stage pr-2").ok().contains("stage/login"),
+                "the refused -from has marked the stage as filled"
+            );
             if shop.is_compose {
                 let first = ci("floe deploy -stage pr-3; floe stage remove -yes pr-3");
                 assert!(!first.stderr.contains("may not read nodes"), "{first:#?}");
