@@ -132,18 +132,21 @@ impl Message {
         Self { text: format!("{url}\n\n{}", self.text), url, ..self }
     }
 
-    /// The forms for a receiver that refuses this message: its title alone, and then a title that names no object.
-    pub fn short_forms(&self) -> [Self; 2] {
+    /// The forms for a receiver that refuses this message: the problems' summaries if the title lacks some, the title alone, and then a
+    /// title that names no object.
+    pub fn short_forms(&self) -> Vec<Self> {
+        const NOTE: &str = "This receiver refused the full message; see floe problems.";
         let omitted = self.omitted + self.problems.len() as u64;
         let neutral = match (self.status, self.severity) {
             (NotificationStatus::Resolved, _) => "A problem has ended",
             (_, Severity::Critical) => "Critical: There is a new problem",
             (_, Severity::Warning) => "Warning: There is a new problem",
         };
-        [self.title.clone(), format!("[{}] {neutral}", self.cluster)].map(|title| {
-            let text = "This receiver refused the full message; see floe problems.".to_owned();
-            Self { title, text, problems: Vec::new(), omitted, url: String::new(), ..self.clone() }
-        })
+        let line = |problem: &Problem| format!("{}: {}\n", if problem.is_open() { "Open" } else { "Ended" }, one_line(&summary(problem)));
+        let listed = (self.problems.len() > 1).then(|| (self.title.clone(), self.problems.iter().map(line).collect::<String>() + NOTE));
+        let titles = [self.title.clone(), format!("[{}] {neutral}", self.cluster)].map(|title| (title, NOTE.to_owned()));
+        let form = |(title, text)| Self { title, text, problems: Vec::new(), omitted, url: String::new(), ..self.clone() };
+        listed.into_iter().chain(titles).map(form).collect()
     }
 }
 
@@ -190,4 +193,18 @@ fn describe(problem: &Problem, status: NotificationStatus, output: &str) -> Stri
         line("| ", &escape(&output_line.replace('\t', " ").chars().take(200).collect::<String>()));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_short_form_names_every_problem_and_the_last_none() {
+        let problem = |summary: &str| Problem { summary: summary.to_owned(), next_step: "wait".to_owned(), ..Problem::default() };
+        let notification = Notification { problems: vec![problem("shop is down"), problem("blog is down")], ..Notification::default() };
+        let forms = Message::new(&notification, "prod", &Secrets::unknown(), &None).short_forms();
+        let has = |form: &Message| ["shop", "blog", "wait"].map(|word| form.title.contains(word) || form.text.contains(word));
+        assert_eq!(forms.iter().map(has).collect::<Vec<_>>(), [[true, true, false], [true, false, false], [false; 3]]);
+    }
 }
