@@ -15,6 +15,7 @@ mod default_disk;
 mod dependencies;
 mod docker_engine;
 mod failover;
+mod filled_stage;
 mod host_mode;
 mod ingress;
 mod keys;

@@ -51,6 +51,7 @@ const PIPELINE: &[(&[Operation], Stage)] = &[
     (SUBMIT, Stage::Both(|job, cluster| Ok(crate::keys::choose_source(job, cluster)))),
     (SUBMIT, Stage::Both(check_signing)),
     (SUBMIT, Stage::Both(check_stage)),
+    (&[Register, Revert], Stage::Both(|job, cluster| Ok(crate::filled_stage::check(job, cluster.state).map(|()| Vec::new())?))),
     (SUBMIT, Stage::Both(|job, cluster| Ok(backups::check(job, cluster.now).map(|()| Vec::new())?))),
     (&[Register, Plan, Revert], Stage::Both(|job, cluster| Ok(crate::failover::check(job, cluster)?))),
     // A plan may come before the upload.

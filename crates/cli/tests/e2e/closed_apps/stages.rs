@@ -56,6 +56,14 @@ fn a_filled_stage_has_a_password_no_crons_and_no_queue_until_its_file_says_so() 
         site.sh("floe deploy -stage pr-2").ok();
         assert_eq!(state("pr-2"), expected(0, [true, false, false]));
 
+        // Its first versions have no guards.
+        site.sh("floe deploy -stage pr-2 -from shop").ok();
+        site.sh("floe rollback -yes -stage pr-2").fails(1, &["the stage has production's data"]);
+        site.sh("floe job revert -stage pr-2 web 0").fails(1, &["has a site without a password"]);
+        site.sh("floe job revert -stage pr-2 invoice 0").fails(1, &["is a periodic job that is not suspended"]);
+        site.sh("floe console -stage pr-2 web -- busybox true").ok();
+        assert_eq!(state("pr-2"), expected(1, [false, false, false]));
+
         let said = site.sh("floe deploy -stage qa -from shop 2>&1").ok();
         assert_contains(&said, &["can act on the copied rows: mail\n", "stages.crons = true: invoice", "stages.copy_redis = true: redis"]);
         let password = site.sh(said.lines().find(|line| line.contains("floe var get")).unwrap()).ok();
