@@ -15,6 +15,7 @@
 use super::{
     Agent, Ctx,
     blocking::linearizable,
+    exec,
     identity::{self, Verified},
     proxy::FORWARDED,
     regions::RegionCaller,
@@ -46,8 +47,6 @@ use std::sync::{Arc, OnceLock};
 pub(super) const AS_NODE: &str = "x-floe-as-node";
 /// Describes, for denial messages, the callers that may fetch files from the nodes' Nix stores.
 const LOCAL_OR_MEMBER: &str = "a cluster agent or a local caller";
-/// The driver whose tasks are not isolated from their node.
-const RAW_EXEC: &str = "raw_exec";
 
 /// An agent's ACL enforcement settings.
 #[derive(Clone, Debug, Default)]
@@ -470,15 +469,10 @@ pub(super) fn check_exec(agent: &Agent, principal: &Principal, id: &AllocId) -> 
     let Some(server) = agent.server.as_ref().filter(|_| !principal.is_operator()) else {
         return if principal.is_operator() { Ok(()) } else { Err(principal.denied("a server")) };
     };
-    let view = server.view();
-    let alloc = view.alloc(id);
-    let namespace = alloc.map_or(DEFAULT_NAMESPACE, |a| a.namespace.as_str());
-    let has_raw_exec = |job: &Arc<Job>| job.task_groups.iter().flat_map(|g| &g.tasks).any(|task| task.driver == RAW_EXEC);
-    // Also require `alloc-node-exec` for `raw_exec` jobs: a command that runs next to an unisolated task has root privileges on the node.
-    let node_exec = alloc.and_then(|a| a.job.as_ref()).is_some_and(has_raw_exec).then_some(Capability::AllocNodeExec);
-    let missing =
-        [Some(Capability::AllocExec), node_exec].into_iter().flatten().find(|capability| !principal.has_capability(namespace, *capability));
-    missing.map_or(Ok(()), |capability| Err(principal.denied(&format!("{capability} in namespace {namespace:?}"))))
+    let unknown = || vec![(DEFAULT_NAMESPACE.into(), Capability::AllocExec)];
+    let needs = server.view().alloc(id).map_or_else(unknown, |alloc| exec::required_capabilities(alloc));
+    let missing = needs.into_iter().find(|(namespace, capability)| !principal.has_capability(namespace.as_str(), *capability));
+    missing.map_or(Ok(()), |(namespace, capability)| Err(principal.denied(&format!("{capability} in namespace {namespace:?}"))))
 }
 
 impl Principal {

@@ -32,7 +32,7 @@ use floe_api::{
     Query,
     node::{ExecInput, ExecOutput, ExecRequest, MAX_EXEC_FRAME_BYTES, NodeError},
 };
-use floe_model::AllocId;
+use floe_model::{AllocId, Allocation, Namespace, acl::Capability, scratch::ScratchSetup};
 use futures::{
     Sink, SinkExt, Stream, StreamExt,
     stream::{self, BoxStream},
@@ -56,6 +56,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const CALLER_HEADER: &str = "x-floe-asked-by";
 
 type Output = BoxStream<'static, Result<ExecOutput, String>>;
+
+/// What a caller needs to run a command in the allocation, and in which namespace.
+pub(super) fn required_capabilities(alloc: &Allocation) -> Vec<(Namespace, Capability)> {
+    // A command that runs next to an unisolated task has root privileges on the node.
+    let has_raw_exec = alloc.job.as_ref().is_some_and(|job| job.has_task(|task| task.driver == "raw_exec"));
+    let on_node = has_raw_exec.then(|| (alloc.namespace.clone(), Capability::AllocNodeExec));
+    // The task that fills a stage from an archive has the key of production's store, which a preview's token must not get.
+    let in_source = ScratchSetup::of(alloc).and_then(|setup| setup.archive).map(|point| (point.namespace, Capability::AllocExec));
+    [Some((alloc.namespace.clone(), Capability::AllocExec)), on_node, in_source].into_iter().flatten().collect()
+}
 
 /// Handles an exec request for `alloc`: either a WebSocket upgrade, or a stream forwarded by a server.
 pub(super) async fn handle(
@@ -322,6 +332,17 @@ async fn forward_output(mut to_user: impl Sink<Message> + Unpin, mut output: Out
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn a_task_that_reads_an_archive_needs_the_rights_of_its_source() {
+        let needs = |setup: &str| {
+            let job = serde_json::json!({ "ID": "db/console-scratch-1", "ParentID": "db", "Meta": { "floe_scratch": setup } });
+            required_capabilities(&serde_json::from_value(serde_json::json!({ "Namespace": "shop--pr-1", "Job": job })).unwrap())
+        };
+        let exec_in = |namespace: &str| (Namespace::from(namespace), Capability::AllocExec);
+        assert_eq!(needs("{}"), [exec_in("shop--pr-1")]);
+        assert_eq!(needs(r#"{"Archive": {"Namespace": "shop"}}"#), [exec_in("shop--pr-1"), exec_in("shop")]);
+    }
 
     #[tokio::test]
     async fn slow_process_does_not_time_out_the_user() {
