@@ -2,7 +2,9 @@
 
 use super::{
     app::{self, Subject},
-    client, release,
+    client,
+    connect::stated_namespace,
+    release,
     rollout::confirm,
     scope,
 };
@@ -14,10 +16,12 @@ use anyhow::ensure;
 use floe_api::{ApiClient, route::endpoint};
 use floe_model::{
     app::{STAGE_SEPARATOR, namespace_of},
+    ids::DEFAULT_NAMESPACE,
     stage::{STAGE_KEY, TEMPORARY_BACKUPS_KEY},
 };
 
 pub(super) async fn command(global: &Global, command: &StageCommand) -> anyhow::Result<View> {
+    refuse_other_namespace(global)?;
     let (StageCommand::Create { name } | StageCommand::Remove { name, .. }) = command else { return list(global).await };
     let global = &Global { stage: Some(name.clone()), namespace: None, ..global.clone() };
     let client = &client(global)?;
@@ -27,6 +31,21 @@ pub(super) async fn command(global: &Global, command: &StageCommand) -> anyhow::
         (_, true) => Ok(View::line(format!("Stage {name:?} already exists"))),
         (_, false) => scope::create(global, client, &Vec::new()).await.map(|()| View::default()),
     }
+}
+
+/// The directory selects the app. With `-namespace blog` in shop's directory, a user means blog's stage, and would delete shop's.
+fn refuse_other_namespace(global: &Global) -> anyhow::Result<()> {
+    // An unnamed app's stages do not depend on its namespace, which its users may keep in the environment.
+    let stated = if global.named_app.is_some() { stated_namespace(global) } else { global.namespace.clone() };
+    let Some(stated) = stated.filter(|name| !["*", DEFAULT_NAMESPACE].contains(&name.as_str())) else { return Ok(()) };
+    let app = stated.split_once(STAGE_SEPARATOR).map_or(stated.as_str(), |(app, _)| app);
+    let own = global.named_app.as_ref().map_or("names no app".to_owned(), |own| format!("is that of app {own:?}"));
+    ensure!(
+        global.named_app.as_deref() == Some(app),
+        "floe stage takes the app from the directory, which {own}, and not from the namespace {stated:?}: \
+         run it in the right app's directory, without that namespace"
+    );
+    Ok(())
 }
 
 /// Outside an app's directory, the command looks only among the stages of unnamed apps, so it names those of that name that apps have.

@@ -56,6 +56,15 @@ fn a_filled_stage_has_a_password_no_crons_and_no_queue_until_its_file_says_so() 
         site.sh("floe deploy -stage pr-2").ok();
         assert_eq!(state("pr-2"), expected(0, [true, false, false]));
 
+        for line in [
+            "floe stage remove -namespace blog -yes pr-2",
+            "FLOE_NAMESPACE=blog--pr-2 floe stage remove -yes pr-2",
+            "cd /; floe stage list -namespace shop",
+        ] {
+            site.sh(line).fails(1, &["takes the app from the directory"]);
+        }
+        assert_contains(&site.sh("floe stage list -namespace shop").ok(), &["pr-2"]);
+
         // Its first versions have no guards.
         site.sh("floe deploy -stage pr-2 -from shop").ok();
         site.sh("floe rollback -yes -stage pr-2").fails(1, &["the stage has production's data"]);
