@@ -16,6 +16,7 @@ pub const PASSWORD_KEY: &str = "PASSWORD";
 /// The user name that goes with it.
 pub const USER: &str = "stage";
 
+const AUTHORIZATION: &str = "Authorization";
 /// The key of a periodic job's `meta` which says that its file lets it run in such a stage.
 const CRON_KEY: &str = "floe_stage_cron";
 
@@ -31,7 +32,16 @@ fn open_routes(job: &mut Job) -> impl Iterator<Item = &mut Ingress> {
 
 /// Puts a password in front of the open routes. Returns whether there are any.
 pub fn require_password(job: &mut Job, hash: &str) -> bool {
-    open_routes(job).map(|rules| rules.basic_auth.insert(USER.to_owned(), hash.to_owned())).count() > 0
+    let mut has_any = false;
+    for rules in open_routes(job) {
+        rules.basic_auth.insert(USER.to_owned(), hash.to_owned());
+        // An app with logins of its own, such as Gitea, would refuse the request as a wrong one. An empty value removes the header.
+        if !rules.request_headers.keys().any(|name| name.eq_ignore_ascii_case(AUTHORIZATION)) {
+            rules.request_headers.insert(AUTHORIZATION.to_owned(), String::new());
+        }
+        has_any = true;
+    }
+    has_any
 }
 
 /// States that the open routes admit everyone, because ingress does not serve them otherwise.
@@ -95,6 +105,8 @@ mod tests {
                 services(&site).flat_map(|service| &service.ingress).flat_map(|rules| &rules.basic_auth).count(),
                 usize::from(expected)
             );
+            let removed = services(&site).flat_map(|service| &service.ingress).filter_map(|rules| rules.request_headers.get(AUTHORIZATION));
+            assert_eq!(removed.collect::<Vec<_>>(), Vec::from_iter(expected.then_some("")));
         }
         let suspends = |periodic| suspend(&mut job(json!({ "Periodic": periodic })), false);
         assert_eq!([json!({}), json!({ "Enabled": true }), json!(null)].map(suspends), [true, false, false]);

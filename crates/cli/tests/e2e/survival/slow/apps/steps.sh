@@ -22,7 +22,8 @@ fail() {
 request() {
   # Any of the machines may have issued the certificate.
   cat "$CADDY_DIR"/../../n?/caddy/storage/*/pki/authorities/local/root.crt >authorities.pem
-  curl --silent --show-error --max-time 60 --noproxy '*' --cacert authorities.pem --resolve "$host:443:$INGRESS" "${@:2}" "https://$host$1"
+  curl --silent --show-error --max-time 60 --noproxy '*' --cacert authorities.pem --resolve "$host:443:$INGRESS" \
+    ${login:+--user "$login"} "${@:2}" "https://$host$1"
 }
 
 # usage: call PATH [CURL_ARGUMENT...]. Fails if the status is an error.
@@ -96,6 +97,11 @@ follow() {
     [[ ${#ours} = 64 && ${#theirs} = 64 && $ours != "$theirs" ]] || fail "the stage does not have its own $key"
   done
   host=copy.$app.internal
+  is 401 request / --output /dev/null --write-out '%{http_code}'
+  login=stage:$(floe var get -stage copy -item PASSWORD stage/login) front_page
+  # The app's API needs the Authorization header for its own login.
+  sed -i "s/name = \"$app\";/& stages.public = true;/" jobs.nix
+  floe deploy -stage copy
   serves 2
   delete
   lacks "$TEXT" stored
