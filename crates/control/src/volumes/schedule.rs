@@ -44,10 +44,10 @@ pub fn awaits_run(state: &State, policy: &VolumePolicy) -> bool {
 }
 
 /// Whether a volume that has never been saved gets its first backup now, ahead of its schedule. Until then, the loss of its node would lose
-/// all of its data.
+/// all of its data. A stage waits for its schedule: its data is a copy, and a backup may stop its site just when its users first look.
 pub fn is_first_backup_due(state: &State, volume: &VolumeRef, policy: &VolumePolicy, now: Timestamp) -> bool {
     let has_begun = |status: &VolumeBackupStatus| status.last_backup.is_some() || !status.last_scheduled.is_never();
-    if state.volume_status(&volume.key()).is_some_and(|status| has_begun(status)) {
+    if state.volume_status(&volume.key()).is_some_and(|status| has_begun(status)) || state.stage_of(&policy.job.namespace).is_some() {
         return false;
     }
     let has_written = |alloc: &Allocation| {

@@ -19,6 +19,12 @@ fn changed(mut job: Job, change: impl FnOnce(&mut TaskGroup)) -> Job {
     job
 }
 
+fn make_stage(w: &mut World) {
+    let meta = [(STAGE_KEY.to_owned(), "qa".to_owned())].into();
+    let stage = NamespaceSpec { name: "default".into(), meta, ..NamespaceSpec::default() };
+    w.run(Command::Tenancy(Box::new(TenancyChange::PutNamespace(stage))));
+}
+
 fn has_default(w: &World) -> bool {
     w.state.due_policies().iter().any(|(_, policy)| policy.is_default && policy.is_scheduled() && policy.policy.keep_daily == 14)
 }
@@ -48,9 +54,7 @@ fn a_share_and_a_stage_have_no_default_policy() {
     assert!(!has_default(&w));
 
     let mut w = running(&changed(database(), |_| {}));
-    let meta = [(STAGE_KEY.to_owned(), "qa".to_owned())].into();
-    let stage = NamespaceSpec { name: "default".into(), meta, ..NamespaceSpec::default() };
-    w.run(Command::Tenancy(Box::new(TenancyChange::PutNamespace(stage))));
+    make_stage(&mut w);
     assert!(!has_default(&w));
 }
 
@@ -69,6 +73,8 @@ fn a_stored_job_is_listed_before_the_upgrade_is_final_and_then_saved_soon() {
     let up = w.state.allocs().find_map(|alloc| alloc.up_since()).unwrap();
     let is_due = |after: Nanos| is_first_backup_due(&w.state, volume, policy, up.plus(after));
     assert_eq!([is_due(Nanos::from_secs(59)), is_due(FIRST_BACKUP_DELAY)], [false, true]);
+    make_stage(&mut w);
+    assert!(!is_first_backup_due(&w.state, volume, policy, up.plus(FIRST_BACKUP_DELAY)));
 }
 
 #[test]
