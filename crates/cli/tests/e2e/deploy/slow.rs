@@ -38,11 +38,23 @@ fn start_ingress(world: &World, node: AgentBuilder<'_>) -> (Arc<Agent>, Running)
 
 /// A host's page, fetched from outside over verified HTTPS.
 fn page(world: &World, name: &str) -> String {
+    page_with(world, name, &[])
+}
+
+/// The page of a stage that has production's data, which shows nothing without its password.
+fn stage_page(laptop: &Workstation<'_>, world: &World, stage: &str, name: &str) -> String {
+    let password = laptop.sh(&format!("floe var get -stage {stage} -item PASSWORD stage/login")).ok();
+    let name = format!("{stage}.{name}");
+    assert_eq!(page(world, &name), "");
+    page_with(world, &name, &["--user", &format!("stage:{}", password.trim())])
+}
+
+fn page_with(world: &World, name: &str, flags: &[&str]) -> String {
     let storage = eventually("Caddy has a storage directory", || fs::read_dir(world.dir().join("caddy/storage")).ok()?.next()?.ok());
     let ca = storage.path().join("pki/authorities/local/root.crt");
     let (resolve, url) = (format!("{name}:443:{HOST}"), format!("https://{name}/"));
     let arguments = ["--silent", "--max-time", "10", "--cacert", ca.to_str().unwrap(), "--resolve", &resolve, &url];
-    world.outside(|| run(world.program("curl", &arguments))).stdout
+    world.outside(|| run(world.program("curl", &[flags, &arguments].concat()))).stdout
 }
 
 fn wait_page(world: &World, expected: &str) {

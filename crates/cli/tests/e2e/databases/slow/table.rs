@@ -290,7 +290,7 @@ fn a_backup_says_what_it_lacks_and_fails_on_the_wrong_volume() {
         site.restore_file("-file dump").fails(0, &["no longer true", r#"SELECT on "public"."t""#]);
 
         site.write("db", "", r#"env = { POSTGRES_PASSWORD = key "ROOT"; PGDATA = "/tmp/data"; };"#, "");
-        site.sh("floe deploy").fails(0, &["/tmp/data"]);
+        site.sh("floe deploy >&2").fails(2, &["a restart loses it", "/tmp/data"]);
         site.wait();
         site.sh("floe volume backup db").fails(1, &["/tmp/data", "not on the volume"]);
     });

@@ -101,7 +101,7 @@ fn guide_takes_django_through_a_week() {
         // The backup has the first migration, and production has all three.
         let staged = laptop.sh(next("-from shop")).ok();
         assert!(staged.contains("Applying shop.0002_tea") && !staged.contains("Applying shop.0001"), "{staged}");
-        eventually("staging serves", || page(world, &format!("staging.{NAME}")).contains("Available: 1").then_some(()));
+        eventually("staging serves", || super::stage_page(&laptop, world, "staging", NAME).contains("Available: 1").then_some(()));
         laptop.sh(next("stage remove")).ok();
         assert_contains(&page(world, NAME), "In stock: 1");
 

@@ -1,7 +1,11 @@
 //! An app in the short form whose site and database are packages, with real Nix and PostgreSQL.
 
-use super::{Workstation, assert_contains, nix_programs, node, page, start_ingress, wait_page};
-use crate::{databases::slow::build_images, volume_backups::fixtures::Repository, world::world};
+use super::{Workstation, assert_contains, nix_programs, node, stage_page, start_ingress, wait_page};
+use crate::{
+    databases::slow::build_images,
+    volume_backups::fixtures::Repository,
+    world::{eventually, world},
+};
 use std::fs;
 
 /// nixpkgs' C library finds its locale by itself, and Debian's needs `LOCPATH`.
@@ -30,7 +34,10 @@ fn an_app_of_packages_keeps_its_rows_and_files() {
         wait_page(world, "first");
         let sql = |flags: &str, query: &str| laptop.sh(&format!("floe exec {flags} -job web psql -Atc '{query}'")).ok();
         assert_eq!(sql("", "SHOW is_superuser; SHOW max_connections"), "off\n42\n");
-        laptop.sh("floe volume backup postgres17; floe volume backup files; floe volume drill postgres17").ok();
+        // The schedule may have begun a backup or a drill, as on the hour.
+        for line in ["floe volume backup postgres17", "floe volume backup files", "floe volume drill postgres17"] {
+            eventually(line, || Some(laptop.sh(line)).filter(|outcome| !outcome.stderr.contains("is busy with"))).ok();
+        }
 
         laptop.edit("job.nix", "first", "second");
         assert_contains(&laptop.sh("floe deploy").ok(), "app.env.TEXT");
@@ -44,6 +51,6 @@ fn an_app_of_packages_keeps_its_rows_and_files() {
         assert_eq!(sql("", "TABLE t"), "first\n");
         laptop.sh("floe deploy -stage copy -from notes").ok();
         assert_eq!(sql("-stage copy", "TABLE t"), "first\nsecond\n");
-        assert_eq!(page(world, "copy.app.internal"), "first\nsecond\n");
+        assert_eq!(stage_page(&laptop, world, "copy", "app.internal"), "first\nsecond\n");
     });
 }

@@ -23,9 +23,10 @@ enum Fault {
 /// Longer than Patroni's lease.
 const OUTAGE: Duration = Duration::from_secs(30);
 
-/// Runs an operator's command. The previous fault may have left an election under way, and the error then says to try again.
+/// Runs an operator's command. An election may be under way, or a standby may have just missed a check. Neither refusal changes anything.
 fn operate(shop: &Shop<'_>, machine: usize, line: &str) {
-    eventually(line, || Some(shop.sh_on(machine, line)).filter(|outcome| !outcome.stderr.contains("no cluster leader"))).ok();
+    let is_temporary = |error: &str| ["no cluster leader", "a standby is behind"].iter().any(|reason| error.contains(reason));
+    eventually(line, || Some(shop.sh_on(machine, line)).filter(|outcome| !is_temporary(&outcome.stderr))).ok();
 }
 
 /// Causes the fault, and ends it once the other machines write again and `at_least` has passed.
