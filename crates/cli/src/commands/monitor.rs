@@ -2,7 +2,9 @@
 
 use super::{
     alloc::{CrashOutput, Run},
-    batch_outcome, reasons,
+    batch_outcome,
+    outage::patiently,
+    reasons,
 };
 use crate::output::{self, Layout, Progress, View};
 use floe_api::{ApiClient, ApiError, types::AllocationListStub};
@@ -27,6 +29,8 @@ pub(super) const QUERY_WAIT: Nanos = Nanos::from_secs(2);
 const START_TIME: Nanos = Nanos::from_secs(30);
 /// How many different outputs of a failing check are printed. The first is often from before the task listened.
 const MAX_CHECK_OUTPUTS: usize = 3;
+/// How often a monitor begins again after a server's error. That ends one whose read always fails.
+const MAX_OUTAGES: usize = 20;
 
 /// The outcome of a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,9 +126,27 @@ impl<'a> Monitor<'a> {
         Ok(())
     }
 
-    /// Follows the evaluation until it completes, and then its allocations until they run.
+    /// Follows the evaluation until it completes, and then its allocations until they run. The job goes on through an election, so the
+    /// monitor waits for the new leader, and reads everything again.
     pub(super) async fn follow(&mut self, eval_id: &str) -> anyhow::Result<Outcome> {
-        let job = self.client.job(&self.job).await?;
+        let (client, id) = (self.client, self.job.clone());
+        let read = async || patiently(async || client.job(&id).await, |_| {}).await;
+        let (job, mut outages) = (read().await?, 0);
+        loop {
+            match self.follow_version(&job, eval_id).await {
+                Err(error)
+                    if outages < MAX_OUTAGES && matches!(error.downcast_ref(), Some(ApiError::Refused { status: 500 | 502.., .. })) =>
+                {
+                    outages += 1;
+                    self.progress.println(&format!("  waiting for the cluster: {error}"));
+                    read().await?;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn follow_version(&mut self, job: &Job, eval_id: &str) -> anyhow::Result<Outcome> {
         let mut eval = self.wait_for_eval(eval_id).await?;
         let submit_index = eval.create_index;
         // If the evaluation was canceled, follow its successor: the leader cancels an evaluation when a newer one for the same job will do
@@ -149,14 +171,14 @@ impl<'a> Monitor<'a> {
                 .failed(&format!("group {group:?}: {missing} allocation{} could not be placed:", if missing == 1 { "" } else { "s" }));
             self.progress.show(reasons::unplaced(metric, group, "    "));
         }
-        for unmet in super::rollout::job::dependencies(self.client, &job).await?.iter().filter(|d| d.blocking) {
+        for unmet in super::rollout::job::dependencies(self.client, job).await?.iter().filter(|d| d.blocking) {
             self.progress.println(&format!("  group {:?} waits for {} ({})", unmet.task_group, unmet.depends_on, unmet.description));
         }
         if !eval.blocked_eval.is_empty() && !eval.failed_tg_allocs.is_empty() {
             self.progress.println(&format!("  evaluation {} is waiting for capacity", self.id(eval.blocked_eval.as_str())));
         }
         super::unreachable::warn_for_job(self.client, &self.job).await?;
-        let alloc_outcome = self.follow_allocs(&job, submit_index, &eval).await?;
+        let alloc_outcome = self.follow_allocs(job, submit_index, &eval).await?;
         Ok(if outcome == Outcome::Success { alloc_outcome } else { outcome })
     }
 

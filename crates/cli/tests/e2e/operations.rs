@@ -2,4 +2,5 @@
 
 mod connections;
 mod dev_variables;
+mod elections;
 mod recovery;
