@@ -42,7 +42,7 @@ fn refuse_other_namespace(global: &Global) -> anyhow::Result<()> {
     let own = global.named_app.as_ref().map_or("names no app".to_owned(), |own| format!("is that of app {own:?}"));
     ensure!(
         global.named_app.as_deref() == Some(app),
-        "floe stage takes the app from the directory, which {own}, and not from the namespace {stated:?}: \
+        "this command takes the app from the directory, which {own}, and not from the namespace {stated:?}: \
          run it in the right app's directory, without that namespace"
     );
     Ok(())
