@@ -83,8 +83,8 @@ wire! {
     #[non_exhaustive]
     pub struct AppJob {
         "ID" id: JobId,
-        /// `healthy`, `degraded`, `down` or `stopped`. For a batch job: `scheduled`, `running`, `complete`, `failed`, or `due` for a
-        /// migration that a restore has undone.
+        /// `healthy`, `degraded`, `down` or `stopped`. For a batch job: `scheduled`, `suspended`, `running`, `complete`, `failed`, or
+        /// `due` for a migration that a restore has undone.
         "Health" health: String,
         /// The instances that run and pass their checks.
         "Up" up: u64,

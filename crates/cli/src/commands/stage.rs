@@ -37,7 +37,8 @@ pub(super) async fn command(global: &Global, command: &StageCommand) -> anyhow::
 fn refuse_other_namespace(global: &Global) -> anyhow::Result<()> {
     // An unnamed app's stages do not depend on its namespace, which its users may keep in the environment.
     let stated = if global.named_app.is_some() { stated_namespace(global) } else { global.namespace.clone() };
-    let Some(stated) = stated.filter(|name| !["*", DEFAULT_NAMESPACE].contains(&name.as_str())) else { return Ok(()) };
+    let is_neutral = |name: &str| name == "*" || (name == DEFAULT_NAMESPACE && global.named_app.is_none());
+    let Some(stated) = stated.filter(|name| !is_neutral(name)) else { return Ok(()) };
     let app = stated.split_once(STAGE_SEPARATOR).map_or(stated.as_str(), |(app, _)| app);
     let own = global.named_app.as_ref().map_or("names no app".to_owned(), |own| format!("is that of app {own:?}"));
     ensure!(
@@ -49,13 +50,17 @@ fn refuse_other_namespace(global: &Global) -> anyhow::Result<()> {
 }
 
 /// Outside an app's directory, the command looks only among the stages of unnamed apps, so it names those of that name that apps have.
+/// If the environment names such an app, its stage was meant, and the command has failed.
 async fn absent(global: &Global, client: &ApiClient, name: &str) -> anyhow::Result<View> {
+    let meant = stated_namespace(&Global { stage: None, ..global.clone() });
     let all = if global.named_app.is_none() { client.call(endpoint::Namespaces, &[], &()).await?.value } else { Vec::new() };
     for stage in all.iter().filter(|namespace| namespace.meta.contains_key(STAGE_KEY)).map(|namespace| namespace.name.as_str()) {
         if let Some((app, _)) = stage.split_once(STAGE_SEPARATOR).filter(|(_, own)| *own == name) {
-            output::warning(&format!(
+            let advice = format!(
                 "app {app:?} keeps its stage {name:?}: repeat this in its directory, or run floe app remove -delete-data -namespace {stage} {app}"
-            ));
+            );
+            ensure!(!meant.as_deref().is_some_and(|meant| [app, stage].contains(&meant)), advice);
+            output::warning(&advice);
         }
     }
     Ok(View::line(format!("There is no stage {name:?}")))

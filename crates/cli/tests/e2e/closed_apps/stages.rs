@@ -58,11 +58,13 @@ fn a_filled_stage_has_a_password_no_crons_and_no_queue_until_its_file_says_so() 
 
         for line in [
             "floe stage remove -namespace blog -yes pr-2",
+            "floe stage remove -namespace default -yes pr-2",
             "FLOE_NAMESPACE=blog--pr-2 floe stage remove -yes pr-2",
             "cd /; floe stage list -namespace shop",
         ] {
             site.sh(line).fails(1, &["takes the app from the directory"]);
         }
+        site.sh("cd /; FLOE_NAMESPACE=shop floe stage remove -yes pr-2").fails(1, &["app \"shop\" keeps its stage"]);
         assert_contains(&site.sh("floe stage list -namespace shop").ok(), &["pr-2"]);
 
         // Its first versions have no guards.
@@ -75,6 +77,8 @@ fn a_filled_stage_has_a_password_no_crons_and_no_queue_until_its_file_says_so() 
 
         let said = site.sh("floe deploy -stage qa -from shop 2>&1").ok();
         assert_contains(&said, &["can act on the copied rows: mail\n", "stages.crons = true: invoice", "stages.copy_redis = true: redis"]);
+        assert_contains(&site.sh("floe app status -stage qa | grep invoice").ok(), &["suspended"]);
+        assert_contains(&site.sh("floe app status | grep invoice").ok(), &["scheduled"]);
         let password = site.sh(said.lines().find(|line| line.contains("floe var get")).unwrap()).ok();
         let hash =
             site.agent.api().get("/v1/job/web?namespace=shop--qa")["TaskGroups"][0]["Services"][0]["Ingress"]["BasicAuth"]["stage"].clone();

@@ -93,7 +93,9 @@ fn job_status(state: &State, job: &Job, now: Timestamp) -> AppJob {
 }
 
 fn batch_health(state: &State, job: &Job) -> &'static str {
-    if job.is_template() {
+    if job.periodic.as_ref().is_some_and(|periodic| periodic.enabled == Some(false)) {
+        "suspended"
+    } else if job.is_template() {
         "scheduled"
     } else if job.is_migration() && migrations::is_due_again(state, job) {
         "due"
