@@ -18,7 +18,7 @@ use std::{
     fs,
     net::SocketAddr,
     path::PathBuf,
-    sync::Mutex,
+    sync::{Arc, Mutex},
     thread,
     time::{Duration, Instant},
 };
@@ -140,10 +140,10 @@ fn they_behave_like_those_of_consul() {
 
 type Recorded = Mutex<History<(u64, RegisterInput<u64>), RegisterOutput<u64>>>;
 
-/// Reads, writes and swaps registers until the deadline.
-fn use_registers(store: &Store, client: u64, history: &Recorded, deadline: Instant) {
+/// Reads, writes and swaps registers until `is_over`.
+fn use_registers(store: &Store, client: u64, history: &Recorded, is_over: impl Fn() -> bool) {
     let mut seen = [(None, 0); 16];
-    for step in (1..).take_while(|_| Instant::now() < deadline) {
+    for step in (1..).take_while(|_| !is_over()) {
         let (random, new) = (mix(client, step), step * 10 + client);
         let (key, path) = (random % 16, format!("kv/probe/{}", random % 16));
         let last = &mut seen[usize::try_from(key).unwrap()];
@@ -177,22 +177,26 @@ fn they_are_linearizable_while_leaders_are_cut_off() {
         shop.declare(REPLICATED, "patroni17", "db");
         shop.sh("floe deploy").ok();
         let (stores, history) = ([0, 1, 2].map(|index| Store::of(shop, index)), Recorded::default());
-        let deadline = Instant::now() + Duration::from_secs(45);
+        let await_operations = || {
+            let before = history.lock().unwrap().completed();
+            eventually("the clients are answered", || (history.lock().unwrap().completed() > before + 150).then_some(()));
+        };
         thread::scope(|scope| {
+            // The clients hold it weakly, so that they also end if this thread fails.
+            let running = Arc::new(());
             for (client, store) in (0..6).zip(stores.iter().cycle()) {
-                let history = &history;
-                scope.spawn(move || use_registers(store, client, history, deadline));
+                let (history, running) = (&history, Arc::downgrade(&running));
+                scope.spawn(move || use_registers(store, client, history, || running.strong_count() == 0));
             }
             for victim in 0..3 {
                 make_leader(shop, victim);
-                thread::sleep(Duration::from_secs(3));
+                await_operations();
                 shop.machines.isolate(Some(victim));
                 thread::sleep(Duration::from_secs(6));
                 shop.machines.isolate(None);
             }
+            await_operations();
         });
-        let history = history.into_inner().unwrap();
-        assert!(history.completed() > 500, "{}", history.completed());
-        check_each(&Register::default(), &history, DEFAULT_STEPS).unwrap();
+        check_each(&Register::default(), &history.into_inner().unwrap(), DEFAULT_STEPS).unwrap();
     });
 }
