@@ -157,6 +157,10 @@ impl Submitted<'_> {
         if active.is_none() && self.is_working_database() {
             return (Complete, self.missing_members());
         }
+        if active.is_none() && self.is_failing_over() {
+            let reason = "its database has no working primary; see floe failover status";
+            return if self.is_overdue(Running) { (Failed, reason.to_owned()) } else { (Running, format!("it waits, because {reason}")) };
+        }
         let has_succeeded = deployment.is_some_and(|d| d.status == DeploymentStatus::Successful && d.modify_index > self.own.submit_index);
         // An unchanged batch job does not run again, so its earlier failure is not this release's.
         let should_run = |alloc: &Allocation| !alloc.is_server_terminal() && !self.job.job_type.is_batch();
@@ -185,6 +189,18 @@ impl Submitted<'_> {
     /// Whether the job consists of replicated databases that take writes, although a member may have lost its node.
     fn is_working_database(&self) -> bool {
         self.job.task_groups.iter().all(|group| self.state.has_working_majority(self.job, group))
+    }
+
+    /// Whether the job consists of replicated databases that have lost a member's node, and keep enough members to elect a primary. A deploy
+    /// just after the loss of the primary's node lacks no capacity: it only has to wait.
+    fn is_failing_over(&self) -> bool {
+        let can_elect = |group: &TaskGroup| {
+            let is_left =
+                |alloc: &&Allocation| alloc.task_group == group.name && !alloc.is_terminal() && !self.state.is_unreachable(&alloc.node_id);
+            let (left, wanted) = (self.allocs().filter(is_left).count(), group.count() as usize);
+            group.is_replicated_database() && left > wanted / 2 && left < wanted
+        };
+        self.job.stable && self.job.task_groups.iter().all(can_elect)
     }
 
     fn missing_members(&self) -> String {

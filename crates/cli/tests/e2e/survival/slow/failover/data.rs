@@ -120,10 +120,15 @@ fn an_app_is_deployed_and_migrated_while_a_member_has_no_node() {
     on_machines(&[], |shop| {
         shop.world.file("shop/jobs.nix", APP);
         shop.sh("floe deploy").ok();
-        shop.machines.power_off(2, &[]);
+        // The first machine runs the commands.
+        if shop.await_members() == 0 {
+            shop.sh("floe failover switchover -namespace shop db").ok();
+        }
+        // Without the primary, the deploy begins before the failover has ended.
+        shop.machines.power_off(shop.await_members(), &[]);
         eventually("the node is down", || shop.sh("sleep 1; floe node status").stdout.contains("down").then_some(()));
         let output = shop.sh("sed -i 's/first/second/; s/1d/2d/' jobs.nix; floe deploy 2>&1").ok();
-        assert!(output.contains("only 2 of its 3 members work"), "{output}");
+        assert!(output.contains("only 2 of its 3 members work") && !output.contains("claim delete"), "{output}");
         shop.sh("floe exec -job w psql -c 'TABLE second' </dev/null").ok();
     });
 }
