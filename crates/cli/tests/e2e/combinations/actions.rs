@@ -139,7 +139,26 @@ impl Trial<'_> {
         self.assert_has(STAGE, &[self.promised(SHOP, backup.began), own.clone()].concat(), "in the stage");
         let original = self.rows(SHOP);
         assert!(own.iter().all(|ack| !original.contains(&ack.id)), "the stage has written to the original's data");
+        self.assert_stage_is_harmless();
         self.sh("floe stage remove -namespace shop -yes qa");
+    }
+
+    /// The stage has launched no cron, and cannot connect to the original's database, as the original's site can.
+    fn assert_stage_is_harmless(&self) {
+        assert_eq!(self.count_since(0, |ack| ack.namespace == STAGE && ack.role == "cron"), 0, "the stage's cron has run");
+        if !self.row.data.has_server() {
+            return;
+        }
+        let exec =
+            |namespace: &str, line: &str| self.sh(&format!("floe exec -namespace {namespace} -job {} sh -c '{line}'", self.project.site()));
+        let connects = |namespace: &str, target: &str| exec(namespace, &format!("busybox nc -w 2 {target} -e true; echo $?")) == "0\n";
+        let answer = exec(SHOP, &format!("busybox nslookup -type=a {}.service.floe", self.project.owner()));
+        let service = format!("{} {}", answer.split_whitespace().last().unwrap(), if self.row.data == Data::Mariadb { 3306 } else { 5432 });
+        assert!(connects(SHOP, &service), "the site does not reach its database at {service}");
+        let instances = self.list(&format!("/v1/service/{}", self.project.owner()));
+        for target in instances.iter().map(|instance| format!("{} {}", text(&instance["Address"]), instance["Port"])).chain([service]) {
+            assert!(!connects(STAGE, &target), "the stage reaches {target}");
+        }
     }
 
     /// The node of the volume, or of the primary.
