@@ -92,8 +92,10 @@ fn a_task_that_volunteers_is_killed_first_and_is_not_blamed() {
         let hog = start(&agent, &holder("hog", "for n in 1 2; do hold 100 & done; pause; hold 85 & hold 85", (32, -1)), "holds\nholds");
         eventually("the hog is ranked", || (score(&agent, &hog) > 500).then_some(()));
         world.floe(&["alloc", "signal", "-s", "SIGUSR1", &hog]).ok();
-        let event = wait_for_kill(&agent, &cache, &hog);
-        assert_eq!((&event["Type"], &event["Details"]["oom_cause"]), (&json!("Terminated"), &json!("node")), "{event:#}");
+        assert_eq!(wait_for_kill(&agent, &cache, &hog)["Details"]["oom_cause"], "node");
+        // The kernel counts a kill before the process has ended, so the agent may report the kill first, and then the exit.
+        let exit = eventually("the task ends", || kill_event(&agent, &cache).filter(|event| event["Type"] == "Terminated"));
+        assert_eq!(exit["Details"]["oom_cause"], "node", "{exit:#}");
         let status = world.floe(&["alloc", "status", &cache]).ok();
         assert_contains(&status, &["OOM Killed\" (the node ran out of memory; beyond their reservation: hog/t)"]);
         assert!(!status.contains("its limit is"), "{status}");
