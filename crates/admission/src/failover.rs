@@ -1,12 +1,18 @@
 //! Keeps a running database from being converted, in either direction, when it could not start again.
 
 use crate::request::Cluster;
-use floe_model::{Job, TaskGroup, data_volume::DataVolume};
+use floe_model::{Job, RECOVERY_SINCE, TaskGroup, data_volume::DataVolume};
 
 /// Returns warnings for a canonical job.
 pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     for group in &job.task_groups {
+        if group.failover.as_ref().is_some_and(|block| !block.slots.is_empty()) && cluster.state.cluster_version() < RECOVERY_SINCE {
+            return Err(format!(
+                "group {:?} declares a slot, which needs a finalized upgrade; see floe operator upgrade status",
+                group.name
+            ));
+        }
         let stored = cluster.stored(job).and_then(|stored| Some((stored, stored.group(&group.name)?)));
         if let Some((stored, old)) = stored.filter(|(_, old)| old.is_replicated_database() && !group.is_replicated_database()) {
             check_way_back(stored, old, group)?;

@@ -1,5 +1,7 @@
 //! The store of archives: its location, and the pgBackRest options that lead to one volume's part of it.
 
+mod sftp;
+
 use floe_model::Namespace;
 use sha2::{Digest, Sha256};
 use std::{
@@ -36,7 +38,7 @@ pub struct ArchiveSettings {
 enum Location {
     Directory(PathBuf),
     S3 { host: String, port: u16, bucket: String, prefix: String },
-    Sftp { host: String, port: u16, user: String, path: String },
+    Sftp(sftp::Account),
 }
 
 /// Valid [`ArchiveSettings`]. The files are read when a task needs them.
@@ -55,6 +57,8 @@ pub(crate) struct Access {
     pub(crate) files: Vec<(&'static str, String)>,
     /// The CA certificates, which are too large for the secrets directory.
     pub(crate) certificates: Option<String>,
+    /// Why the options will not reach the store. They are written anyway, because they also limit the log that waits for it.
+    pub(crate) error: Option<String>,
 }
 
 fn parse_location(text: &str) -> Result<Location, String> {
@@ -62,25 +66,22 @@ fn parse_location(text: &str) -> Result<Location, String> {
     if text.starts_with('/') {
         return Ok(Location::Directory(text.into()));
     }
-    let address = match text.strip_prefix("s3:") {
-        Some(rest) if rest.contains("://") => rest.to_owned(),
-        Some(rest) => format!("https://{rest}"),
-        None => text.to_owned(),
-    };
+    if let Some(address) = text.strip_prefix("sftp:") {
+        return sftp::Account::parse(address).map(Location::Sftp).ok_or_else(invalid);
+    }
+    let rest = text.strip_prefix("s3:").ok_or_else(invalid)?;
+    let address = if rest.contains("://") { rest.to_owned() } else { format!("https://{rest}") };
     let url = Url::parse(&address).map_err(|_| invalid())?;
     if url.password().is_some() || url.query().is_some() || url.path().contains('%') {
         return Err("it must have no password, query or special characters".to_owned());
     }
     let (host, path) = (url.host_str().ok_or_else(invalid)?.to_owned(), url.path().trim_matches('/'));
-    match (text.starts_with("s3:"), url.scheme()) {
-        (true, "https") if !path.is_empty() => {
+    match url.scheme() {
+        "https" if !path.is_empty() => {
             let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
             Ok(Location::S3 { host, port: url.port().unwrap_or(443), bucket: bucket.to_owned(), prefix: prefix.to_owned() })
         }
-        (true, "http") => Err("pgBackRest reaches S3 only by HTTPS".to_owned()),
-        (false, "sftp") if !url.username().is_empty() && !path.is_empty() => {
-            Ok(Location::Sftp { host, port: url.port().unwrap_or(22), user: url.username().to_owned(), path: path.to_owned() })
-        }
+        "http" => Err("pgBackRest reaches S3 only by HTTPS".to_owned()),
         _ => Err(invalid()),
     }
 }
@@ -103,7 +104,7 @@ impl ArchiveStore {
     /// If the location is invalid, or a file is missing from the settings or does not apply to it.
     pub fn new(settings: ArchiveSettings) -> Result<Self, String> {
         let location = parse_location(&settings.repository).map_err(|reason| format!("backup.archive.repository: {reason}"))?;
-        let (is_s3, is_sftp) = (matches!(location, Location::S3 { .. }), matches!(location, Location::Sftp { .. }));
+        let (is_s3, is_sftp) = (matches!(location, Location::S3 { .. }), matches!(location, Location::Sftp(_)));
         for (key, is_set, is_needed, is_allowed) in [
             ("environment_file", settings.environment_file.is_some(), is_s3, is_s3),
             ("ca_file", settings.ca_file.is_some(), false, is_s3),
@@ -136,7 +137,7 @@ impl ArchiveStore {
         Ok(Some(path))
     }
 
-    /// Reads the secret files. Each volume has its own password, so a task that has the store's key cannot read another archive.
+    /// Reads the secret files, and may ask an SFTP server. Blocks. Each volume has its own password, so a task that has the store's key cannot read another archive.
     pub(crate) fn access(&self, namespace: &Namespace, volume: &str) -> Result<Access, String> {
         let (own, settings) = (subdirectory(namespace, volume), &self.settings);
         let password = read("password_file", &settings.password_file)?;
@@ -167,10 +168,15 @@ impl ArchiveStore {
                 // The official image has no CA certificates.
                 access.certificates = Some(file("ca_file", &settings.ca_file)?);
             }
-            Location::Sftp { host, port, user, path } => {
+            Location::Sftp(account) => {
+                let sftp::Account { host, port, user, .. } = account;
+                let (key, known_hosts) =
+                    (file("ssh_key_file", &settings.ssh_key_file)?, file("known_hosts_file", &settings.known_hosts_file)?);
+                let server =
+                    sftp::examine(account, &own, settings, &known_hosts).map_err(|error| access.error = Some(error)).unwrap_or_default();
                 access.options.extend([
                     ("repo1-type", "sftp".to_owned()),
-                    ("repo1-path", format!("/{path}/{own}")),
+                    ("repo1-path", format!("{}/{own}", server.directory)),
                     ("repo1-sftp-host", host.clone()),
                     ("repo1-sftp-host-port", port.to_string()),
                     ("repo1-sftp-host-user", user.clone()),
@@ -178,10 +184,7 @@ impl ArchiveStore {
                     ("repo1-sftp-private-key-file", format!("{HOME}/ssh-key")),
                     ("repo1-sftp-known-host", format!("{HOME}/known-hosts")),
                 ]);
-                access.files = vec![
-                    ("ssh-key", file("ssh_key_file", &settings.ssh_key_file)?),
-                    ("known-hosts", file("known_hosts_file", &settings.known_hosts_file)?),
-                ];
+                access.files = vec![("ssh-key", key), ("known-hosts", server.known_hosts)];
             }
         }
         Ok(access)

@@ -9,7 +9,7 @@ use crate::{
 use floe_api::rpc::{StepCommand, StepVolume, StepVolumeKind};
 use floe_model::{AllocId, app::mount_targets, data_volume::DataVolume, disconnect::group_of};
 use floe_runtime::TaskProcess;
-use floe_storage::operations::{CommandError, Invocation};
+use floe_storage::operations::{CommandError, Findings, Invocation};
 use std::{path::PathBuf, sync::Arc};
 use transcript::Transcript;
 
@@ -17,8 +17,8 @@ async fn running_task(registry: &Registry, alloc: &AllocId, task: &str) -> Optio
     registry.get(alloc)?.runner.processes().await.remove(task)
 }
 
-/// Runs the command until it exits or times out, and returns its warnings. Errors omit its arguments, which may hold secrets.
-pub(crate) async fn run(registry: Registry, exe: PathBuf, invocation: Invocation) -> Result<String, CommandError> {
+/// Runs the command until it exits or times out. Errors omit its arguments, which may hold secrets.
+pub(crate) async fn run(registry: Registry, exe: PathBuf, invocation: Invocation) -> Result<Findings, CommandError> {
     let Invocation { command: StepCommand { name, alloc, task, command, timeout }, pipe, network_of } = invocation;
     let subject = format!("the {name} command in task {task:?}");
     let not_running = || format!("{subject} was not run: the task is not running");
@@ -36,7 +36,7 @@ pub(crate) async fn run(registry: Registry, exe: PathBuf, invocation: Invocation
         *line = runner.redact(std::mem::take(line)).await;
     }
     let failure = match &result {
-        Ok(Some(0)) => return Ok(transcript.warnings()),
+        Ok(Some(0)) => return Ok(transcript.findings()),
         Ok(Some(code)) => format!("ended with exit code {code}{}", transcript.explanation()),
         Ok(None) => format!("took longer than its timeout of {timeout} and was killed{}", transcript.explanation()),
         Err(reason) => format!("was not run: {}", runner.redact(reason.clone()).await.replace(char::is_control, " ")),

@@ -17,6 +17,8 @@ use crate::{
 pub const FAILOVER_ATTRIBUTE: &str = "floe.failover";
 /// The attribute of nodes that have a store for archives.
 pub const ARCHIVE_ATTRIBUTE: &str = "backup.archive";
+/// The attribute of nodes that choose a generation by an archive's history, and compare the archive's end with a backup.
+pub const ARCHIVE_HISTORY_ATTRIBUTE: &str = "floe.archive_history";
 /// The label of the port of Patroni's REST API.
 pub const PATRONI_PORT: &str = "floe_patroni";
 /// The label of the port on which the node serves Patroni's sessions and keys, on the task's loopback.
@@ -29,6 +31,7 @@ pub const MAX_MEMBERS: u32 = 7;
 pub const MAX_LAG_BYTES: u64 = 64 << 20;
 
 const POSTGRES_PORT: i64 = 5432;
+const DEFAULT_PLUGIN: &str = "pgoutput";
 const PRIMARY_CHECK: &str = "floe: primary";
 const STANDBY_CHECK: &str = "floe: caught up";
 /// Patroni stops PostgreSQL first, which ends with a checkpoint.
@@ -44,6 +47,16 @@ wire! {
         "Task" task: String,
         /// A command that runs in the primary before it is stopped.
         "Handover" handover: Vec<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Slots" slots: Vec<LogicalSlot>,
+    }
+
+    /// A logical replication slot that follows the primary.
+    #[non_exhaustive]
+    pub struct LogicalSlot {
+        "Name" name: String,
+        "Database" database: String,
+        "Plugin" plugin: String,
     }
 }
 
@@ -93,6 +106,13 @@ impl Job {
     }
 }
 
+impl ServiceCheck {
+    /// Whether this is the preset's check that asks Patroni for the primary.
+    pub fn asks_patroni_for_primary(&self) -> bool {
+        self.role == Some(CheckRole::Primary) && self.name == PRIMARY_CHECK
+    }
+}
+
 fn inner_port(port: &Port) -> i64 {
     if port.to > 0 { port.to } else { port.value }
 }
@@ -133,6 +153,9 @@ pub(crate) fn expand(group: &mut TaskGroup) {
     let default = group.backup.as_ref().map(|block| &block.task).filter(|name| !name.is_empty()).or(only);
     if let Some((block, task)) = group.failover.as_mut().filter(|block| block.task.is_empty()).zip(default) {
         block.task.clone_from(task);
+    }
+    for slot in group.failover.iter_mut().flat_map(|block| &mut block.slots).filter(|slot| slot.plugin.is_empty()) {
+        DEFAULT_PLUGIN.clone_into(&mut slot.plugin);
     }
     if group.is_replicated_database() {
         add_preset(group);

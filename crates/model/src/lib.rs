@@ -122,6 +122,9 @@ pub mod wire;
 pub const DATA_SAFETY_SINCE: u32 = 18;
 /// The cluster version from which nodes refuse the connections that the [`network_policy`] forbids. Before it, they only report them.
 pub const CLOSED_APPS_SINCE: u32 = 18;
+/// The cluster version from which archives report their holes and writers, a restore compares an archive with a dump, and standbys can end
+/// the session of a silent primary.
+pub const RECOVERY_SINCE: u32 = 18;
 
 pub use acl::pattern::matches_glob;
 pub use alloc::{AllocClientStatus, AllocDesiredStatus, Allocation, TaskEvent, TaskState};

@@ -93,6 +93,34 @@ wire! {
         "Volume" volume: String,
         /// Unset for the archive's end.
         "Time" time: Timestamp,
+        /// Without it, every generation in the store counts as the database's own.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "History" history: Option<ArchiveHistory>,
+        /// The time of the volume's latest backup, if the archive's end is wanted only if it is later.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "BackupTime" backup_time: Option<Timestamp>,
+        /// The time that the data has reached, once it is recovered.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Reached" reached: Option<Timestamp>,
+    }
+
+    /// What tells a database's own generations in a store from those of another cluster, such as a rehearsal of its recovery.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct ArchiveHistory {
+        /// This cluster's ID, with which it labels its base backups.
+        "Cluster" cluster: String,
+        /// The clusters that it has recovered from.
+        "Predecessors" predecessors: Vec<String>,
+        /// The present generation, and those that it has replaced, as far as the servers know them.
+        "Generations" generations: Vec<String>,
+    }
+
+    /// The times from `from` to `until`.
+    #[derive(Copy, Eq)]
+    pub struct TimeSpan {
+        "From" from: Timestamp,
+        "Until" until: Timestamp,
     }
 
     /// The state of a database's archive, as its primary last reported it.
@@ -109,6 +137,24 @@ wire! {
         "Error" error: String,
         /// When the errors began.
         "FailingSince" failing_since: Timestamp,
+        /// The parts of the range that cannot be restored, in order. Their ends can. The last one may have no end yet.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "Holes" holes: Vec<TimeSpan>,
+        /// Files with damaged pages in the latest base backup.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "DamagedFiles" damaged_files: Vec<String>,
+        /// Another cluster that writes this archive.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "OtherWriter" other_writer: Option<OtherWriter>,
+    }
+
+    /// Another cluster that writes a database's archive.
+    #[derive(Eq)]
+    pub struct OtherWriter {
+        /// Empty if it does not label its base backups.
+        "Cluster" cluster: String,
+        /// Whether the archive is that cluster's, so that this one writes nothing.
+        "IsOwner" is_owner: bool,
     }
 
     /// A group with roles or an archive.
@@ -136,6 +182,59 @@ wire! {
         "LagBytes" lag_bytes: Option<u64>,
         /// Why it is behind.
         "Reason" reason: String,
+        /// The settings whose new values wait for a restart of its server.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "PendingSettings" pending_settings: Vec<String>,
+    }
+
+    /// The primary, as a standby's node needs to know it.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct Upstream {
+        "Index" index: u32,
+        /// Where its server takes SQL, and where its Patroni listens.
+        "Host" host: String,
+        "SQLPort" sql_port: u16,
+        "APIPort" api_port: u16,
+        /// When its session was last renewed.
+        "Renewed" renewed: Timestamp,
+        /// Whether that is so long ago that the standbys may vote for the session's end.
+        "IsOverdue" is_overdue: bool,
+        /// Whether the standby runs without its log, and could be copied again now.
+        "MayCopy" may_copy: bool,
+    }
+}
+
+/// The start of the keys in which standbys say that the primary's machine is silent. Patroni does not read them.
+pub const VOTES_PREFIX: &str = "floe/silent/";
+
+impl Upstream {
+    /// The value of a vote. It names the last renewal, so that the next one makes it void.
+    pub fn vote(&self) -> String {
+        format!("{} {}", self.index, self.renewed.0)
+    }
+}
+
+impl ArchivePoint {
+    /// Whether the archive has turned out to end before the latest backup, which was restored in its place.
+    pub fn is_passed_over(&self) -> bool {
+        self.reached.is_some() && self.reached == self.backup_time
+    }
+}
+
+impl ArchiveStatus {
+    /// The times that can be restored, in order.
+    pub fn spans(&self) -> Vec<TimeSpan> {
+        let starts = std::iter::once(self.from).chain(self.holes.iter().map(|hole| hole.until));
+        // The end is checked less often than a first base backup is noticed.
+        let ends = self.holes.iter().map(|hole| hole.from).chain([self.until.max(self.from)]);
+        // A hole that has no end yet lasts until the next base backup.
+        starts.zip(ends).filter(|(from, _)| !from.is_never()).map(|(from, until)| TimeSpan { from, until }).collect()
+    }
+
+    /// Whether it has a field that [`RECOVERY_SINCE`](crate::RECOVERY_SINCE) has introduced.
+    pub fn has_findings(&self) -> bool {
+        !self.holes.is_empty() || !self.damaged_files.is_empty() || self.other_writer.is_some()
     }
 }
 

@@ -14,10 +14,11 @@ use crate::{
 pub const IMAGE_DRIVERS: [&str; 3] = ["docker", "podman", "oci"];
 
 /// What every client of this build supports. Stored jobs have constraints on some of these, and servers of 0.5.0 look for the others.
-const CAPABILITIES: [&str; 11] = [
+const CAPABILITIES: [&str; 12] = [
     child_job::CHILD_JOBS_ATTRIBUTE,
     compose::COMPOSE_ATTRIBUTE,
     console::CONSOLE_ATTRIBUTE,
+    failover::ARCHIVE_HISTORY_ATTRIBUTE,
     failover::FAILOVER_ATTRIBUTE,
     identity::NODE_ATTRIBUTE,
     image_files::IMAGE_FILES_ATTRIBUTE,

@@ -19,7 +19,7 @@ pub use error::{Error, ErrorKind};
 pub use floe_model::volume_backup::{BackupState, IMPORTED_DUMP, PARTIAL_DUMP, SavedVolume, UPGRADE_DUMP, VolumeLabels};
 pub use labels::{confirmations, labels_of, tags_of, volume_backups};
 pub use launch::{LAUNCH_COMMAND, launch};
-pub use location::Settings;
+pub use location::{SSH_OPTIONS, Settings, split_sftp};
 pub use process::find_program;
 pub use repository::{Backup, Listing, Repository, Snapshot, Source, Summary, Version, version};
 

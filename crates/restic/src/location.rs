@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Options that make ssh independent of the user's configuration, never prompt, and notice a dead peer within two minutes.
-const SSH_OPTIONS: &[&str] = &[
+pub const SSH_OPTIONS: &[&str] = &[
     "BatchMode=yes",
     "IdentitiesOnly=yes",
     "IdentityAgent=none",
@@ -88,8 +88,9 @@ fn check_url(address: &str, form: &str) -> Result<(), String> {
     if rest.is_empty() || rest.starts_with('/') { Err(format!("backup.repository has no host: use {form}")) } else { Ok(()) }
 }
 
-/// Splits `//USER@HOST:PORT/PATH` or `USER@HOST:PATH` into user, host and port.
-fn split_sftp(address: &str) -> Option<(&str, &str, u16)> {
+/// Splits `//USER@HOST:PORT/PATH` or `USER@HOST:PATH` into user, host, port and path. The path is relative to the home directory, unless it
+/// starts with a further `/`.
+pub fn split_sftp(address: &str) -> Option<(&str, &str, u16, &str)> {
     let url = address.strip_prefix("//");
     let (authority, path) = url.map_or_else(|| address.split_once(':'), |url| url.split_once('/'))?;
     let (user, endpoint) = authority.split_once('@')?;
@@ -101,11 +102,11 @@ fn split_sftp(address: &str) -> Option<(&str, &str, u16)> {
     let is_plain = |text: &str, others: &str| {
         !text.is_empty() && !text.starts_with('-') && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
     };
-    (is_plain(user, "._-") && is_plain(host, "._-:") && !path.is_empty()).then_some((user, host, port))
+    (is_plain(user, "._-") && is_plain(host, "._-:") && !path.is_empty()).then_some((user, host, port, path))
 }
 
 fn ssh_arguments(address: &str, settings: &Settings) -> Result<Vec<String>, String> {
-    let (user, host, port) =
+    let (user, host, port, _) =
         split_sftp(address).ok_or("backup.repository must be sftp://USER@HOST:PORT/PATH or sftp:USER@HOST:PATH, without a password")?;
     let key = ssh_path("ssh_key_file", settings.ssh_key_file.as_deref(), "the private key")?;
     let hosts = ssh_path("known_hosts_file", settings.known_hosts_file.as_deref(), "the store's host key")?;
@@ -129,9 +130,9 @@ mod tests {
 
     #[test]
     fn sftp_addresses_are_split() {
-        assert_eq!(split_sftp("//u1-sub2@box.example:23/floe"), Some(("u1-sub2", "box.example", 23)));
-        assert_eq!(split_sftp("//me@[2001:db8::1]//srv/floe"), Some(("me", "2001:db8::1", 22)));
-        assert_eq!(split_sftp("me@box.example:/srv/floe"), Some(("me", "box.example", 22)));
+        assert_eq!(split_sftp("//u1-sub2@box.example:23/floe"), Some(("u1-sub2", "box.example", 23, "floe")));
+        assert_eq!(split_sftp("//me@[2001:db8::1]//srv/floe"), Some(("me", "2001:db8::1", 22, "/srv/floe")));
+        assert_eq!(split_sftp("me@box.example:/srv/floe"), Some(("me", "box.example", 22, "/srv/floe")));
         for invalid in ["//box.example/x", "//me:secret@box.example/x", "//me@-v/x", "//me@box.example:99999/x", "//me@a b/x", "me@h:"] {
             assert_eq!(split_sftp(invalid), None, "{invalid}");
         }

@@ -337,6 +337,8 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Command::VolumeData(change) if change.changes_method() => floe_model::DATA_SAFETY_SINCE,
+            Command::VolumeData(change) if change.compares_archive() => floe_model::RECOVERY_SINCE,
+            Command::Database(change) if change.is_of_recovery() => floe_model::RECOVERY_SINCE,
             Command::Restore(restore) if restore.keeps_tokens => floe_model::DATA_SAFETY_SINCE,
             Command::Once { command, .. } => command.since().max(2),
             Command::ReportDigest(_) | Command::AcceptServer { .. } | Command::BeginFounding { .. } | Command::AdmitFounder { .. } => 2,

@@ -2,7 +2,7 @@
 
 use crate::{State, key_store::KeyStore};
 use floe_model::{
-    AllocId, Allocation, Job, JobKey, NodeId, TaskGroup,
+    AllocId, Allocation, Job, JobKey, NodeId, TaskGroup, Timestamp,
     host_volume::VolumeClaim,
     ids::alloc_index,
     managed_database::{ArchiveStatus, DatabaseKey, MemberReport, StoreWrite, member_index},
@@ -92,6 +92,15 @@ pub enum DatabaseChange {
     Rebuild(DatabaseKey, u32),
     /// Removes a row that nothing uses.
     Remove(DatabaseKey),
+    /// Ends the primary's session before its time, if the row is unchanged since the index.
+    Depose(DatabaseKey, u64),
+}
+
+impl DatabaseChange {
+    /// Whether the servers of a cluster below [`floe_model::RECOVERY_SINCE`] would apply it otherwise.
+    pub(crate) fn is_of_recovery(&self) -> bool {
+        matches!(self, Self::Depose(..)) || matches!(self, Self::Archived(_, _, status) if status.has_findings())
+    }
 }
 
 impl DatabaseRow {
@@ -103,6 +112,11 @@ impl DatabaseRow {
     /// The member that Patroni has made the primary.
     pub fn leader(&self) -> Option<u32> {
         member_index(&self.store.get(LEADER_KEY)?.value)
+    }
+
+    /// When that member has last renewed its session.
+    pub fn leader_renewed(&self) -> Option<Timestamp> {
+        self.store.renewed(self.store.get(LEADER_KEY)?.session.as_ref()?)
     }
 }
 

@@ -57,6 +57,17 @@ impl KeyStore {
         self.sessions.values().map(|session| session.expires).min()
     }
 
+    /// When a session was created or last renewed.
+    pub fn renewed(&self, id: &str) -> Option<Timestamp> {
+        self.sessions.get(id).map(|session| Timestamp(session.expires.0.saturating_sub(end_of(session.ttl, Timestamp(0)).0)))
+    }
+
+    /// Ends the session that has this key.
+    pub(crate) fn end_session_with(&mut self, key: &str, index: u64) {
+        let holder = self.keys.get(key).and_then(|entry| entry.session.clone());
+        self.end_sessions(|id, _| Some(id) == holder.as_deref(), index);
+    }
+
     pub(crate) fn expire(&mut self, now: Timestamp, index: u64) {
         self.end_sessions(|_, session| session.expires <= now, index);
     }

@@ -17,6 +17,11 @@ impl State {
         self.repository_writers.as_ref().is_some_and(|writers| writers.clusters.contains(cluster))
     }
 
+    /// The IDs of those clusters.
+    pub fn repository_writers(&self) -> impl Iterator<Item = &String> {
+        self.repository_writers.iter().flat_map(|writers| &writers.clusters)
+    }
+
     pub(crate) fn add_repository_writers(&mut self, clusters: &[String]) {
         Arc::make_mut(self.repository_writers.get_or_insert_default()).clusters.extend(clusters.iter().cloned());
     }

@@ -132,6 +132,9 @@ pub struct Advance {
     /// The policy with the preset that the node has found to fit. The backup becomes that preset's dump.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<Box<floe_model::backup_policy::BackupPolicy>>,
+    /// The time that the recovery of an archive has reached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached: Option<floe_model::Timestamp>,
 }
 
 /// The effect of an [`Advance`] on holds and claims.

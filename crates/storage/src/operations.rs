@@ -57,8 +57,19 @@ const KEPT_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_OPERATION_ID_BYTES: usize = 64;
 const NO_REPOSITORY: &str = "no backup repository is configured: add a backup block to this agent's configuration";
 
-/// Runs a command in a task, and returns the warnings that it has printed.
-pub type RunCommand = Box<dyn Fn(Invocation) -> BoxFuture<'static, Result<String, CommandError>> + Send + Sync>;
+/// What a successful command has printed for floe.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// Its warnings, on one line.
+    pub warning: String,
+    /// The time that the recovery of an archive has reached.
+    pub reached: Option<floe_model::Timestamp>,
+    /// Whether the dump was loaded in its place, because that is newer.
+    pub is_from_backup: bool,
+}
+
+/// Runs a command in a task.
+pub type RunCommand = Box<dyn Fn(Invocation) -> BoxFuture<'static, Result<Findings, CommandError>> + Send + Sync>;
 /// Lists the running tasks that mount a volume, with their names.
 pub type ListTasks = Box<dyn Fn(StepVolume) -> BoxFuture<'static, Vec<(String, Arc<TaskProcess>)>> + Send + Sync>;
 
@@ -190,7 +201,7 @@ impl VolumeOperations {
                 Ok(StepResult { bytes: usage.bytes, files: usage.files, modify_time: usage.modify_time, ..StepResult::default() })
             }
             VolumeStep::Command(command) => {
-                control.cancellable(async { Ok((self.context.run_command)(command.into()).await?) }).await.map(warn)
+                control.cancellable(async { Ok((self.context.run_command)(command.into()).await?.warning) }).await.map(warn)
             }
             VolumeStep::Snapshot => {
                 self.identify(volume, "").await?;
@@ -211,7 +222,7 @@ impl VolumeOperations {
             VolumeStep::Load { load, check } => {
                 dump::load(&self.repository()?, journal, [load.as_deref(), check.as_deref()], &self.context.run_command, control)
                     .await
-                    .map(warn)
+                    .map(|found| StepResult { reached: found.reached, ..warn(found.warning) })
             }
             VolumeStep::Reclaim { operation } => {
                 let earlier = check_id(operation).map(|()| operation.clone())?;

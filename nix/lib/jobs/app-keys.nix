@@ -36,7 +36,7 @@ let
     min: max:
     value "a number from ${toString min} to ${toString max}" (n: isInt n && n >= min && n <= max);
   scalar = value "a string, a number or a Boolean" (
-    v: isString v || isInt v || builtins.isBool v || isPackage v
+    v: isString v || isInt v || builtins.isFloat v || builtins.isBool v || isPackage v
   );
   named = rule: pattern: each: {
     inherit each rule;
@@ -120,6 +120,7 @@ let
         inherit (source) package;
         count = value "1, or 3 to 7 for failover" (n: isInt n && (n == 1 || n >= 3 && n <= 7));
         archive = flag;
+        slots = named "lower-case letters, digits and _" "[a-z0-9_]+" (text "pgoutput");
         settings = named "lower-case letters, digits, _ and dots" "[a-z][a-z0-9_.]*" scalar;
         upgrade_from = postgresVersion;
       };

@@ -14,7 +14,10 @@ let
   when = condition: set: if condition then set else { };
   listIf = condition: item: if condition then [ item ] else [ ];
   toList = value: if isList value then value else [ value ];
-  toText = value: if builtins.isBool value then builtins.toJSON value else toString value;
+  # toString would write false as nothing, and 0.1 as 0.100000.
+  toText =
+    value:
+    if builtins.isBool value || builtins.isFloat value then builtins.toJSON value else toString value;
   secretOf = key: "\${secret.app.${key}}";
   variable = "nomad/apps/${app.name}";
   has = key: app ? ${key};
@@ -255,7 +258,15 @@ let
     databaseOf "postgres" 5432 own
       (when isReplicated {
         inherit (own) count;
-        failover.database = "postgres";
+        failover = {
+          database = "postgres";
+        }
+        // when (own ? slots) {
+          slot = mapAttrs (_: plugin: {
+            inherit plugin;
+            database = "app";
+          }) own.slots;
+        };
       })
       (
         taskOf (imageOr "postgres" own) tools (if own ? package then ofPackage else ofImage)

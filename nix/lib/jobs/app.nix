@@ -170,6 +170,10 @@ let
     ] "an exclusive site has one instance: remove count or exclusive"
     ++ needs "count" (postgres.count or 1 > 1) "Patroni"
     ++ needs "archive" (postgres.archive or false) "pgBackRest"
+    ++ errorIf (postgres ? slots && postgres.count or 1 == 1) [
+      "postgres"
+      "slots"
+    ] "a single instance keeps every slot that you create: remove slots, or set count = 3"
     ++ errorIf (postgres.archive or false && !(app.backup or true)) [
       "postgres"
       "archive"

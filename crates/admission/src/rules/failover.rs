@@ -58,6 +58,7 @@ fn failover(report: &mut Report, group: &TaskGroup, block: &Failover) {
             [
                 (block.handover.first().is_none_or(String::is_empty), "set database, or handover to a program and its arguments"),
                 (block.handover.concat().contains('\0'), "handover must not have NUL characters"),
+                (!block.slots.is_empty(), "a slot needs database = \"postgres\""),
                 (!group.has_roles(), "handover needs a check with role \"primary\" in the group"),
             ],
         ),
@@ -86,6 +87,17 @@ fn preset(report: &mut Report, group: &TaskGroup, block: &Failover) {
             (!cni_networks(group).is_empty(), "not supported yet: a CNI network in a group with failover"),
         ],
     );
+    for (position, slot) in block.slots.iter().enumerate() {
+        let is_name = slot.name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_');
+        let faults = [
+            (!is_name || !(1..=63).contains(&slot.name.len()), "its name must have 1 to 63 lower-case letters, digits and _"),
+            (slot.name.starts_with("member_"), "the members' own slots start with member_; choose another name"),
+            (block.slots.iter().take(position).any(|other| other.name == slot.name), "it is declared twice"),
+            (slot.database.is_empty(), "database is missing; name the database whose changes it has"),
+            ([&slot.database, &slot.plugin].iter().any(|name| name.len() > 63), "database and plugin have at most 63 bytes"),
+        ];
+        report.within(format!("slot {}", quoted(&slot.name)), |r| errors(r, faults));
+    }
     data(report, group);
 }
 

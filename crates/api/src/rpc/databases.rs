@@ -2,7 +2,7 @@
 
 use floe_model::{
     AllocId, NodeId,
-    managed_database::{ArchiveStatus, MemberOrder, MemberReport, StoreEntry, StoreOutcome, StoreWrite},
+    managed_database::{ArchiveHistory, ArchiveStatus, MemberOrder, MemberReport, StoreEntry, StoreOutcome, StoreWrite, Upstream},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -58,6 +58,12 @@ pub enum DatabaseRequest {
     Leave,
     /// Reports the state of the archive.
     Archived(ArchiveStatus),
+    /// Asks which generations in the store are the database's own.
+    History,
+    /// Asks for the primary that the member should follow.
+    Upstream,
+    /// Asks for a new copy, because the member reaches this primary, and still gets none of its log.
+    CopyAgain(u32),
 }
 
 /// The longest time for which a server holds a request back.
@@ -69,8 +75,12 @@ pub const MAX_DATABASE_WAIT_MS: u64 = 60_000;
 pub enum DatabaseReply {
     /// For `Join`: the order, and the password that the members share.
     Order(MemberOrder, String),
-    /// For `Watch` and `CanFailOver`.
+    /// For `Watch`, `CanFailOver` and `CopyAgain`.
     Flag(bool),
+    /// For `History`.
+    History(ArchiveHistory),
+    /// For `Upstream`; `None` if there is no primary, or the member is that.
+    Upstream(Option<Upstream>),
     /// For `Read`: the entries, and the index of their last change.
     Keys(BTreeMap<String, StoreEntry>, u64),
     /// For the others, and for a `Read` by a member that is superseded.

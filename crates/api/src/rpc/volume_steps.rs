@@ -253,4 +253,7 @@ pub struct StepResult {
     pub is_staged_inside: bool,
     /// What `Inspect` has found.
     pub method: Method,
+    /// The time that the data has reached, after a `Load` from an archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reached: Option<Timestamp>,
 }

@@ -112,6 +112,9 @@ wire! {
         /// The snapshot that is restored.
         "SnapshotID" snapshot_id: String,
         "SnapshotTime" snapshot_time: Timestamp,
+        /// Whether it reads a database's archive, unless that ends before the snapshot.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "FromArchive" is_from_archive: bool,
         "TakesOver" takes_over: bool,
     }
 
@@ -139,9 +142,12 @@ wire! {
         /// Brings back what the volume's last restore replaced, in all volumes of that restore.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "Undo" undo: bool,
-        /// Restores a database from its archive: to a time, to an age such as `10m`, or to `latest`.
-        #[serde(skip_serializing_if = "String::is_empty")]
-        "At" at: String,
+        /// Restores a database from its archive: to a time, to an age such as `10m`, or to `latest`, which is its dump if that is newer.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "At" at: Option<String>,
+        /// Says that the snapshots are the latest ones, so that a lost database gets its archive if that is newer, as without their IDs.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        "Newest" newest: bool,
         /// The job that loads a dump into the target, if that version is not registered yet.
         #[serde(skip_serializing_if = "Option::is_none")]
         "Job" job: Option<floe_model::Job>,
@@ -208,6 +214,12 @@ wire! {
         /// Whether it reads a database's archive in place of a backup. `SnapshotTime` is then unset for the archive's end.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         "FromArchive" is_from_archive: bool,
+        /// For the archive's end: the time of the backup that is restored in its place if that is later.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "BackupTime" backup_time: Option<Timestamp>,
+        /// For the archive's end: the time that it is known to reach. Once the data is recovered, the time that it has reached.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        "Reaches" reaches: Option<Timestamp>,
         "Consistency" consistency: String,
         "SizeBytes" size_bytes: u64,
         /// The bytes that a backup added to the repository, or a move sent.

@@ -113,11 +113,11 @@ pub(super) fn sections(groups: &[ReplicatedGroup]) -> View {
     let members = groups.iter().flat_map(|group| group.members.iter().map(move |member| (group, member)));
     let members = table(["Job", "Member", "Node", "Role", "Lag", "Note"], members, |(group, member)| {
         let name = format!("{}[{}]", group.task_group, member.index);
-        row![group.job_id, name, or_dash(&member.node_name), member.role.to_string(), lag(member), member.reason]
+        row![group.job_id, name, or_dash(&member.node_name), member.role.to_string(), lag(member), note(member)]
     });
     let archives = groups.iter().filter_map(|group| Some((group, group.archive.as_ref()?)));
     let archives =
-        table(["Volume", "Can Be Restored", "Error"], archives, |(group, archive)| row![group.volume, range(archive), archive.error]);
+        table(["Volume", "Can Be Restored", "Error"], archives, |(group, archive)| row![group.volume, range(archive), trouble(archive)]);
     members.titled_if_any("Members").then(archives.titled_if_any("Archives"))
 }
 
@@ -125,11 +125,26 @@ fn lag(member: &GroupMember) -> String {
     member.lag_bytes.map_or_else(|| "-".to_owned(), output::bytes)
 }
 
+fn note(member: &GroupMember) -> String {
+    match member.pending_settings.as_slice() {
+        pending @ [_, ..] if member.reason.is_empty() => format!("waiting for a restart: {}", pending.join(", ")),
+        _ => member.reason.clone(),
+    }
+}
+
+fn trouble(archive: &ArchiveStatus) -> String {
+    match archive.damaged_files.as_slice() {
+        files @ [_, ..] if archive.error.is_empty() => format!("the latest base backup has damaged pages in {}", files.join(", ")),
+        _ => archive.error.clone(),
+    }
+}
+
 /// The times that an archive can restore, in the form that `-at` takes.
 pub(super) fn range(archive: &ArchiveStatus) -> String {
-    if archive.from.is_never() {
-        return "not before the first base backup has ended".to_owned();
+    let spans =
+        archive.spans().into_iter().map(|span| format!("{} to {}", output::timestamp(span.from.0), output::timestamp(span.until.0)));
+    match spans.collect::<Vec<_>>() {
+        none if none.is_empty() => "not before the first base backup has ended".to_owned(),
+        spans => spans.join(", "),
     }
-    // The end is checked less often than a first base backup is noticed.
-    format!("{} to {}", output::timestamp(archive.from.0), output::timestamp(archive.until.max(archive.from).0))
 }

@@ -3,10 +3,14 @@
 //! A database's client names the cause in its first line, and a script in its last. Lines are kept longer than they are shown, so that
 //! secrets can be replaced before a cut could split one.
 
+use floe_model::Timestamp;
+use floe_storage::operations::Findings;
 use std::collections::VecDeque;
 
 /// Starts a line that reports a finding.
 const WARNING_PREFIX: &str = "floe-warning: ";
+/// Starts the line with the source of a recovery, `archive` or `backup`, and the nanoseconds that its data has reached.
+const REACHED_PREFIX: &str = "floe-reached: ";
 const KEPT_LINE_BYTES: usize = 4096;
 const SHOWN_LINE_CHARS: usize = 300;
 const FIRST_LINES: usize = 2;
@@ -24,6 +28,8 @@ pub(super) struct Transcript {
     has_gap: bool,
     warnings: Vec<String>,
     warning_count: usize,
+    reached: Option<Timestamp>,
+    is_from_backup: bool,
 }
 
 fn shown(line: &str) -> String {
@@ -48,6 +54,11 @@ impl Transcript {
         if let Some(warning) = line.strip_prefix(WARNING_PREFIX) {
             self.warning_count += 1;
             self.warnings.extend((self.warnings.len() < MAX_WARNINGS).then(|| warning.to_owned()));
+        } else if let Some((source, time)) = line.strip_prefix(REACHED_PREFIX).and_then(|rest| rest.split_once(' ')) {
+            // The first counts, because a dump's own output follows it.
+            if self.reached.is_none() {
+                (self.reached, self.is_from_backup) = (time.parse().ok().map(Timestamp), source == "backup");
+            }
         } else if !line.is_empty() && self.first.len() < FIRST_LINES {
             self.first.push(line);
         } else if !line.is_empty() {
@@ -60,9 +71,8 @@ impl Transcript {
         self.first.iter_mut().chain(&mut self.last).chain(&mut self.warnings)
     }
 
-    /// The warnings on one line; empty if there are none.
-    pub(super) fn warnings(&self) -> String {
-        self.warnings_within(WARNING_BYTES)
+    pub(super) fn findings(&self) -> Findings {
+        Findings { warning: self.warnings_within(WARNING_BYTES), reached: self.reached, is_from_backup: self.is_from_backup }
     }
 
     fn warnings_within(&self, limit: usize) -> String {
@@ -110,11 +120,11 @@ mod tests {
 
     #[test]
     fn warnings_are_listed_up_to_a_limit_and_then_counted() {
-        assert_eq!(of("noise\nfloe-warning: one\nfloe-warning: two").warnings(), "one; two");
+        assert_eq!(of("noise\nfloe-warning: one\nfloe-warning: two").findings().warning, "one; two");
         assert_eq!(of("floe-warning: one\nfailed\n").explanation(), ": failed: one");
-        assert!(of(&"floe-warning: w\n".repeat(MAX_WARNINGS)).warnings().ends_with("w; w"));
-        assert!(of(&"floe-warning: w\n".repeat(MAX_WARNINGS + 1)).warnings().ends_with("w; and 1 more"));
-        let long = of(&format!("floe-warning: {}\n", "é".repeat(9000)).repeat(5)).warnings();
+        assert!(of(&"floe-warning: w\n".repeat(MAX_WARNINGS)).findings().warning.ends_with("w; w"));
+        assert!(of(&"floe-warning: w\n".repeat(MAX_WARNINGS + 1)).findings().warning.ends_with("w; and 1 more"));
+        let long = of(&format!("floe-warning: {}\n", "é".repeat(9000)).repeat(5)).findings().warning;
         assert!(long.len() <= WARNING_BYTES && long.ends_with("é...; and 3 more"), "{long}");
     }
 }

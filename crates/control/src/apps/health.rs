@@ -1,9 +1,9 @@
 //! Whether an app's jobs work.
 
 use floe_model::{
-    AllocClientStatus, Allocation, Job, JobStatus,
+    AllocClientStatus, Allocation, Job, JobStatus, TaskGroup,
     change::spec_changed,
-    health::{self, Assessment, Condition, Verdict},
+    health::{self, Assessment, Condition, Health, Verdict},
     release::{Release, ReleaseStatus},
 };
 use floe_state::State;
@@ -32,7 +32,12 @@ pub fn verdict(state: &State, job: &Job) -> Verdict {
     if (is_rolling || instances.is_empty() && !evals.is_empty()) && evals.iter().all(|eval| eval.failed_tg_allocs.is_empty()) {
         instances.extend((instances.len() as u64..wanted).map(|_| Assessment::unplaced()));
     }
-    health::verdict(wanted, &instances)
+    let mut verdict = health::verdict(wanted, &instances);
+    let is_blocked = |group: &TaskGroup| group.is_replicated_database() && crate::databases::cannot_commit(state, &key, &group.name);
+    if matches!(verdict.health, Health::Up | Health::Degraded) && job.task_groups.iter().any(is_blocked) {
+        (verdict.health, verdict.reason) = (Health::Down, "no commit returns, because no standby gets the primary's log".to_owned());
+    }
+    verdict
 }
 
 /// Whether a successful release, which is the latest, has stopped working in a job that it changed.

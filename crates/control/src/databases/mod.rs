@@ -6,12 +6,16 @@ mod handover;
 mod orders;
 pub mod patroni;
 mod status;
+mod upstream;
 
 pub use handover::{has_spent_request, replaceable, request_switchover};
 pub use orders::{must_restart, order};
-pub use status::groups_of;
+pub use status::{cannot_commit, groups_of, pending_settings};
+pub use upstream::upstream;
 
-use floe_model::{Timestamp, host_volume::VolumeClaim, ids::alloc_index, volume_operation::HoldReason};
+use floe_model::{
+    Namespace, Timestamp, host_volume::VolumeClaim, ids::alloc_index, managed_database::ArchiveHistory, volume_operation::HoldReason,
+};
 use floe_state::{
     Command, State,
     databases::{DatabaseChange, DatabaseRow},
@@ -23,12 +27,31 @@ pub fn steps(state: &State, now: Timestamp) -> Vec<Command> {
     state.databases().flat_map(|row| steps_of(state, row, now)).collect()
 }
 
+/// The rows of the database on a volume. During a conversion, it has two.
+pub fn rows_of<'s>(state: &'s State, namespace: &Namespace, volume: &str) -> impl Iterator<Item = &'s DatabaseRow> {
+    state.databases().map(|row| &**row).filter(move |row| row.key.job.namespace == *namespace && row.key.volume == volume)
+}
+
+/// What tells the generations of the database on a volume from others in its store. `cluster` is this cluster's ID.
+pub fn history(state: &State, namespace: &Namespace, volume: &str, cluster: &str) -> ArchiveHistory {
+    let mut history = ArchiveHistory::default();
+    cluster.clone_into(&mut history.cluster);
+    history.predecessors = state.repository_writers().filter(|id| *id != cluster).cloned().collect();
+    for row in rows_of(state, namespace, volume) {
+        history.generations.extend(row.superseded.iter().cloned().chain(row.generation().map(str::to_owned)));
+    }
+    history
+}
+
 fn steps_of(state: &State, row: &DatabaseRow, now: Timestamp) -> Vec<Command> {
     if !is_in_use(state, row) {
         return former_members(state, row).map(release).chain([DatabaseChange::Remove(row.key.clone()).into()]).collect();
     }
     if row.store.next_expiry().is_some_and(|end| end <= now) {
         return vec![DatabaseChange::Expire(row.key.clone()).into()];
+    }
+    if let Some(change) = upstream::depose(state, row) {
+        return vec![change.into()];
     }
     let change = founding::step(state, row, now).or_else(|| patroni::configure(state, row)).or_else(|| handover::step(state, row));
     lost_members(state, row).map(release).chain(change.map(Command::from)).collect()

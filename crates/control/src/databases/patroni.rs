@@ -2,13 +2,14 @@
 
 use floe_model::{
     StringMap,
-    managed_database::{StoreWrite, member_name},
+    failover::LogicalSlot,
+    managed_database::{StoreWrite, member_index, member_name},
 };
 use floe_state::{
     State,
     databases::{DatabaseChange, DatabaseRow, GenerationStart},
 };
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 const CONFIG_KEY: &str = "service/db/config";
@@ -33,8 +34,16 @@ fn settings(state: &State, row: &DatabaseRow) -> Option<StringMap> {
 
 /// Patroni's dynamic configuration.
 fn config(state: &State, row: &DatabaseRow, is_strict: bool, settings: &Value) -> Value {
-    let count = state.job(&row.key.job).and_then(|job| job.group(&row.key.group)).map_or(0, |group| group.count());
+    let group = state.job(&row.key.job).and_then(|job| job.group(&row.key.group));
+    let (count, mut settings) = (group.map_or(0, |group| group.count()), settings.clone());
+    let slot = |slot: &LogicalSlot| (slot.name.clone(), json!({ "type": "logical", "database": slot.database, "plugin": slot.plugin }));
+    let slots: Map<String, Value> =
+        group.and_then(|group| group.failover.as_ref()).iter().flat_map(|block| &block.slots).map(slot).collect();
+    if let Some(settings) = settings.as_object_mut().filter(|_| !slots.is_empty()) {
+        settings.insert("wal_level".to_owned(), "logical".into());
+    }
     json!({
+        "slots": slots,
         "ttl": LEASE_SECONDS,
         "loop_wait": 2,
         "retry_timeout": 8,
@@ -46,7 +55,7 @@ fn config(state: &State, row: &DatabaseRow, is_strict: bool, settings: &Value) -
         // The quorum has every acknowledged commit. The default would rule out all standbys after a bulk load.
         "maximum_lag_on_failover": i64::MAX,
         "primary_start_timeout": LEASE_SECONDS,
-        // A node that is away over a weekend finds its log again, within `max_slot_wal_keep_size`.
+        // A member that returns finds its log again within `max_slot_wal_keep_size`, and is otherwise copied again.
         "member_slots_ttl": "168h",
         "postgresql": { "parameters": settings },
     })
@@ -80,11 +89,21 @@ pub(super) fn configure(state: &State, row: &DatabaseRow) -> Option<DatabaseChan
     let present = parse(row, CONFIG_KEY).unwrap_or_default();
     let has_voter =
         parse(row, SYNC_KEY).is_some_and(|sync| sync.get("sync_standby").and_then(Value::as_str).is_some_and(|names| !names.is_empty()));
-    let is_strict = has_voter || present.get("synchronous_mode_strict") == Some(&Value::Bool(true));
+    let is_strict = has_voter || is_strict(row);
     let kept = || present.pointer("/postgresql/parameters").cloned();
     let wanted = config(state, row, is_strict, &settings(state, row).map(|own| json!(own)).or_else(kept).unwrap_or_else(|| json!({})));
     let write = StoreWrite::Put { key: CONFIG_KEY.to_owned(), value: wanted.to_string(), cas: None, acquire: None };
     (wanted != present).then(|| DatabaseChange::Direct(row.key.clone(), generation, write))
+}
+
+/// Whether every commit waits for a standby.
+pub(super) fn is_strict(row: &DatabaseRow) -> bool {
+    parse(row, CONFIG_KEY).is_some_and(|config| config.get("synchronous_mode_strict") == Some(&Value::Bool(true)))
+}
+
+/// The members whose Patroni has a session.
+pub(super) fn members(row: &DatabaseRow) -> Vec<u32> {
+    row.store.read(MEMBERS_KEY, true).0.keys().filter_map(|key| member_index(key.strip_prefix(MEMBERS_KEY)?)).collect()
 }
 
 /// What a member has last said about itself.
@@ -95,12 +114,20 @@ pub(super) struct Progress {
     pub(super) is_streaming: bool,
     /// The end of its log.
     pub(super) position: Option<u64>,
+    /// Whether its promotion has ended.
+    pub(super) is_primary: bool,
+    /// The settings whose new values wait for a restart.
+    pub(super) pending_settings: Vec<String>,
 }
 
 pub(super) fn progress(row: &DatabaseRow, index: u32) -> Option<Progress> {
     let member = parse(row, &format!("{MEMBERS_KEY}{}", member_name(index)))?;
     let text = |name: &str| member.get(name).and_then(Value::as_str).unwrap_or_default();
+    let pending = member.get("pending_restart_reason").and_then(Value::as_object).into_iter().flat_map(|settings| settings.keys());
+    let is_name = |name: &&String| name.len() < 64 && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.".contains(&b));
     Some(Progress {
+        is_primary: text("role") == "primary",
+        pending_settings: pending.filter(is_name).take(20).cloned().collect(),
         state: text("state").chars().filter(|c| c.is_ascii_lowercase() || *c == ' ').take(40).collect(),
         is_streaming: text("replication_state") == "streaming",
         position: member.get("xlog_location").and_then(Value::as_u64),

@@ -2,15 +2,33 @@
 
 use super::{order, patroni};
 use floe_model::{
-    AllocClientStatus, Allocation, Job, TaskGroup, Timestamp,
+    AllocClientStatus, Allocation, Job, JobKey, TaskGroup, Timestamp,
     managed_database::{DatabaseKey, GroupMember, MemberOrder, ReplicatedGroup},
     role::MemberRole,
 };
 use floe_state::{State, databases::DatabaseRow};
+use std::collections::BTreeSet;
 
 /// The job's groups that have roles or an archive.
 pub fn groups_of(state: &State, job: &Job, now: Timestamp) -> Vec<ReplicatedGroup> {
     job.task_groups.iter().filter(|group| group.has_roles() || group.has_archive()).map(|group| describe(state, job, group, now)).collect()
+}
+
+/// Whether the group is a database whose primary lacks a standby to acknowledge its commits. Its own check passes all the same.
+pub fn cannot_commit(state: &State, job: &JobKey, group: &str) -> bool {
+    let Some(row) = state.declared_database(job, group).and_then(|key| state.database(&key)) else { return false };
+    let acknowledges = |member: &&Allocation| {
+        let is_reachable = state.node(&member.node_id).is_some_and(|node| !node.status.is_unreachable());
+        is_reachable && member.index().and_then(|index| patroni::progress(row, index)).is_some_and(|own| own.is_streaming)
+    };
+    row.leader().is_some() && patroni::is_strict(row) && !state.live_members(job, group).iter().any(acknowledges)
+}
+
+/// The settings of the job's databases whose new values wait for a restart.
+pub fn pending_settings(state: &State, job: &JobKey) -> BTreeSet<String> {
+    let rows = state.databases().filter(|row| row.key.job == *job);
+    let members = rows.flat_map(|row| patroni::members(row).into_iter().filter_map(|index| patroni::progress(row, index)));
+    members.flat_map(|own| own.pending_settings).collect()
 }
 
 fn describe(state: &State, job: &Job, group: &TaskGroup, now: Timestamp) -> ReplicatedGroup {
@@ -40,6 +58,7 @@ fn member(state: &State, row: Option<&DatabaseRow>, index: u32, alloc: Option<&A
     let position = |index| patroni::progress(row?, index)?.position;
     let of_primary = row.and_then(DatabaseRow::leader).filter(|leader| *leader != index && !alloc.is_terminal()).and_then(position);
     member.lag_bytes = of_primary.zip(position(index)).map(|(primary, own)| primary.saturating_sub(own));
+    member.pending_settings = row.and_then(|row| patroni::progress(row, index)).map(|own| own.pending_settings).unwrap_or_default();
     if member.role == MemberRole::Behind {
         member.reason = reason(state, row, index, alloc, now);
     }
@@ -62,6 +81,6 @@ fn reason(state: &State, row: Option<&DatabaseRow>, index: u32, alloc: &Allocati
         (Some(_), _) if row.leader().is_none() => "the database has no primary".to_owned(),
         (Some(_), _) if row.leader() == Some(index) => "it is being promoted".to_owned(),
         (Some(own), _) if own.is_streaming => "it is catching up".to_owned(),
-        (Some(_), _) => "it does not receive the primary's log".to_owned(),
+        (Some(_), _) => "it does not receive the primary's log; if it can reach the primary, it is copied again".to_owned(),
     }
 }

@@ -208,8 +208,14 @@ impl Submitted<'_> {
         let works = |alloc: &&Allocation| !alloc.is_terminal() && self.state.role_of(alloc).is_some_and(|role| role != MemberRole::Behind);
         match self.allocs().filter(works).count() {
             working if working < wanted as usize => format!("only {working} of its {wanted} members work; see floe failover status"),
-            _ => String::new(),
+            _ => self.pending_settings(),
         }
+    }
+
+    /// A standby cannot start with less than the primary has, so a rolling update leaves a lowered limit as it was.
+    fn pending_settings(&self) -> String {
+        let names = Vec::from_iter(crate::databases::pending_settings(self.state, &self.job.key()));
+        if names.is_empty() { String::new() } else { format!("these settings wait for a restart of the primary: {}", names.join(", ")) }
     }
 
     /// What keeps the job from starting.

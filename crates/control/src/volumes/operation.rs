@@ -142,6 +142,8 @@ pub struct Results {
     pub has_database: bool,
     /// The preset that can dump it.
     pub preset: Option<Database>,
+    /// The time that the recovery of an archive has reached.
+    pub reached: Option<Timestamp>,
 }
 
 /// One leader's timers for one operation.
@@ -523,6 +525,8 @@ fn finish(op: &DataOperation, facts: &Facts, results: Results) -> Action {
             advance.bytes = Some(results.bytes).filter(|bytes| *bytes > 0);
             advance.transferred_bytes = Some(op.transferred_bytes.saturating_add(results.bytes_added));
         }
+        // Only a cluster that knows histories can store the time.
+        (Phase::Load, _) if op.archive.as_ref().is_some_and(|point| point.history.is_some()) => advance.reached = results.reached,
         _ => {}
     }
     // Running tasks could reach the staging directory.

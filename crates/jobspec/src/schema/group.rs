@@ -69,8 +69,11 @@ static FAILOVER: Schema = Schema {
         attr("task", "Task", Kind::Text),
         attr("handover", "Handover", Kind::TextList),
     ],
+    children: &[named("slot", "Slots", "Name", &SLOT)],
     ..EMPTY
 };
+
+static SLOT: Schema = Schema { attrs: &[attr("database", "Database", Kind::Text), attr("plugin", "Plugin", Kind::Text)], ..EMPTY };
 
 static BACKUP: Schema = Schema {
     attrs: &[

@@ -7,6 +7,7 @@ use crate::{
     runs::latest_allocs,
     text::{job_command, one_line},
 };
+use floe_control::databases::cannot_commit;
 use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, TaskGroup, Timestamp,
     alloc::{TaskPhase, event},
@@ -98,6 +99,9 @@ impl<'a> GroupHealth<'a> {
         {
             health.passing = 0;
         }
+        if group.is_replicated_database() && health.live.first().is_some_and(|alloc| cannot_commit(state, &alloc.job_key(), &group.name)) {
+            health.passing = 0;
+        }
         health
     }
 
@@ -171,6 +175,9 @@ pub(super) fn check(state: &State, job: &Job, mut lacking: Vec<GroupHealth<'_>>,
         Finding::new(object, Kind::ServiceDown, Severity::Critical, &summary).causes(others.take(2))
     } else if worst.running == 0 {
         Finding::new(object, Kind::JobDown, Severity::Critical, &format!("Group {name:?} of job {:?} is not running", job.id))
+    } else if cannot_commit(state, &key, name) {
+        let summary = format!("The database of job {:?} takes no writes, because no standby acknowledges its commits", job.id);
+        Finding::new(object, Kind::CommitsBlocked, Severity::Critical, &summary)
     } else if worst.group.has_roles() && !is_restart() && !state.latest_deployment(&key).is_some_and(|deployment| deployment.is_active()) {
         return Some(blame_node(state, job, super::databases::standby_behind(state, job, worst.group, now)));
     } else if is_explained || is_restart() || state.latest_deployment(&key).is_some_and(|deployment| deployment.is_active()) {

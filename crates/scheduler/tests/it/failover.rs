@@ -7,10 +7,10 @@ use crate::{
 };
 use floe_control::databases;
 use floe_model::{
-    AllocClientStatus, Allocation, Job, Nanos, TaskState,
+    AllocClientStatus, Allocation, Job, Nanos, RECOVERY_SINCE, TaskState,
     alloc::{AllocDeploymentStatus, TaskPhase},
     failover::FAILOVER_ATTRIBUTE,
-    managed_database::{DataState, MemberOrder, MemberReport, StoreWrite, member_name},
+    managed_database::{ArchiveStatus, DataState, MemberOrder, MemberReport, StoreWrite, Upstream, VOTES_PREFIX, member_name},
     role::{CheckRole, MemberRole},
     service::{CheckState, CheckStatus},
 };
@@ -18,6 +18,7 @@ use floe_state::{
     Command,
     command::AllocUpdate,
     databases::{DatabaseChange, DatabaseRow, LEADER_KEY},
+    volume_operations::{Advance, DataChange},
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -236,4 +237,83 @@ fn what_cannot_be_replicated_is_refused() {
         let found = refusal(fields);
         assert!(found.as_ref().is_some_and(|text| text.contains(reason)), "{reason}: {found:?}");
     }
+}
+
+fn put(w: &mut World, index: u32, key: &str, value: Value) {
+    let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    write(w, index, StoreWrite::Put { key: key.to_owned(), value, cas: None, acquire: None });
+    step(w);
+}
+
+fn describe(w: &mut World, index: u32, role: &str, replication: &str) {
+    put(
+        w,
+        index,
+        &format!("service/db/members/member-{index}"),
+        json!({ "role": role, "state": "running", "replication_state": replication }),
+    );
+}
+
+/// Commits wait for a standby.
+fn replicating() -> World {
+    let mut w = running();
+    describe(&mut w, 0, "primary", "");
+    (1..3).for_each(|index| describe(&mut w, index, "replica", "streaming"));
+    put(&mut w, 0, "service/db/sync", json!({ "sync_standby": "member-1,member-2" }));
+    w
+}
+
+fn upstream(w: &World, index: u32) -> Upstream {
+    databases::upstream(&w.state, row(w), &member(w, index), w.now).unwrap()
+}
+
+#[test]
+fn a_majority_ends_the_primarys_session_unless_it_has_been_renewed_since() {
+    let mut w = replicating();
+    let vote = |w: &mut World, index, primary: &Upstream| put(w, index, &format!("{VOTES_PREFIX}{index}"), json!(primary.vote()));
+    let earlier = upstream(&w, 1);
+    vote(&mut w, 1, &earlier);
+    w.now = w.now.plus(Nanos::from_secs(1));
+    write(&mut w, 0, StoreWrite::RenewSession(member_name(0)));
+    assert!(!upstream(&w, 2).is_overdue);
+    vote(&mut w, 2, &earlier);
+    w.now = w.now.plus(Nanos::from_secs(5));
+    let silent = upstream(&w, 1);
+    assert!(silent.is_overdue);
+    vote(&mut w, 1, &silent);
+    assert_eq!(row(&w).leader(), Some(0));
+    vote(&mut w, 2, &silent);
+    assert_eq!(row(&w).leader(), None);
+}
+
+#[test]
+fn a_primary_without_a_streaming_standby_cannot_commit_and_one_standby_is_copied_at_a_time() {
+    let mut w = replicating();
+    let cannot_commit = |w: &World| databases::cannot_commit(&w.state, &row(w).key.job, "g");
+    let may_copy = |w: &mut World| {
+        write(w, 0, StoreWrite::RenewSession(member_name(0)));
+        [1, 2].map(|index| upstream(w, index).may_copy)
+    };
+    describe(&mut w, 1, "replica", "");
+    assert_eq!((cannot_commit(&w), may_copy(&mut w)), (false, [true, false]));
+    describe(&mut w, 2, "replica", "");
+    assert_eq!((cannot_commit(&w), may_copy(&mut w)), (true, [true, true]));
+    // Until its promotion has ended, a standby may have commits that it lacks.
+    describe(&mut w, 0, "promoted", "");
+    assert_eq!(may_copy(&mut w), [false, false]);
+    describe(&mut w, 0, "primary", "");
+    w.run(DatabaseChange::Rebuild(row(&w).key.clone(), 1).into());
+    assert_eq!(may_copy(&mut w), [false, false]);
+}
+
+#[test]
+fn votes_and_the_findings_of_an_archive_need_cluster_version_18() {
+    let mut status = ArchiveStatus::default();
+    let since = |status: &ArchiveStatus| Command::from(DatabaseChange::Archived(Default::default(), String::new(), status.clone())).since();
+    assert!(since(&status) < RECOVERY_SINCE);
+    status.holes.push(Default::default());
+    assert_eq!(since(&status), RECOVERY_SINCE);
+    assert_eq!(Command::from(DatabaseChange::Depose(Default::default(), 1)).since(), RECOVERY_SINCE);
+    let reached = Advance { reached: Some(Default::default()), ..Advance::default() };
+    assert_eq!(Command::VolumeData(Box::new(DataChange::Advance(reached))).since(), RECOVERY_SINCE);
 }

@@ -1,6 +1,7 @@
 //! Starts scheduled drills, one at a time on each node.
 
 use super::{Controller, Next, Pass, Term};
+use crate::core::volume_operations::occasion;
 use crate::core::{
     Server,
     volume_operations::{drills, propose, repository},
@@ -30,7 +31,7 @@ impl Controller for DrillSchedule {
         for (volume, block) in state.due_policies() {
             if is_archive_due(&server.view(), &volume, &block, server.now()) {
                 let started =
-                    propose(server, DataChange::start(vec![drills::of_archive(&state, &volume, &block, server.now())], false)).await;
+                    propose(server, DataChange::start(vec![drills::of_archive(&state, &volume, &block, &occasion(server))], false)).await;
                 started.map_err(|error| format!("failed to start a drill of the archive of {volume}: {error}"))?;
                 continue;
             }

@@ -35,6 +35,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 struct Landmarks {
     has_content: bool,
     backed_up: BTreeSet<VolumeKey>,
+    /// The databases whose archives can be restored. Their first dump may be a day away.
+    archived: BTreeSet<floe_model::managed_database::DatabaseKey>,
     /// The end of the last release with a migration. An earlier snapshot would run old code on its data.
     migrated: Timestamp,
 }
@@ -43,11 +45,13 @@ impl Landmarks {
     fn of(server: &Server) -> Self {
         let state = server.view();
         let backed_up = state.volume_statuses().filter(|status| status.last_backup.is_some()).map(|status| status.volume.key());
-        Self { has_content: !state.is_empty(), backed_up: backed_up.collect(), migrated: migrations::last_end(&state) }
+        let archived = state.databases().filter(|row| row.archive.as_ref().is_some_and(|archive| !archive.from.is_never()));
+        let archived = archived.map(|row| row.key.clone()).collect();
+        Self { has_content: !state.is_empty(), backed_up: backed_up.collect(), archived, migrated: migrations::last_end(&state) }
     }
 
     fn is_ahead_of(&self, other: &Self) -> bool {
-        (self.has_content && !other.has_content) || !self.backed_up.is_subset(&other.backed_up)
+        (self.has_content && !other.has_content) || !self.backed_up.is_subset(&other.backed_up) || !self.archived.is_subset(&other.archived)
     }
 
     /// Waits until the state is ahead of these.

@@ -200,6 +200,7 @@ impl Driver {
                 snapshot: r.snapshot,
                 warning: r.warning,
                 is_staged_inside: r.is_staged_inside,
+                reached: r.reached,
                 has_database: r.method != Method::Live,
                 preset: if let Method::Dump(preset) = r.method { Some(preset) } else { None },
                 ..Results::default()

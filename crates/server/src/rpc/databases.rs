@@ -2,7 +2,7 @@
 //! allocation reaches only its own database.
 
 use super::{Failure, RpcCtx, decode, encode, nodes::authorize_node, unavailable};
-use crate::core::{Server, variables};
+use crate::core::{Server, variables, volume_operations::occasion};
 use axum::{
     Extension,
     body::Bytes,
@@ -14,7 +14,7 @@ use floe_api::rpc::{DatabaseCall, DatabaseReply, DatabaseRequest, MAX_DATABASE_W
 use floe_control::databases;
 use floe_model::{
     Allocation, StringMap, VariableKey,
-    managed_database::{DatabaseKey, MemberOrder, MemberReport, StoreOutcome, generation_start},
+    managed_database::{DatabaseKey, MemberOrder, MemberReport, StoreOutcome, Upstream, generation_start},
     role::MemberRole,
 };
 use floe_rpc::Caller;
@@ -25,6 +25,7 @@ use tokio::time::Instant;
 /// How long a member that must wait is kept waiting, before it is told why.
 const ORDER_WAIT: Duration = Duration::from_secs(2);
 const MAX_REPORT_BYTES: usize = 4 << 10;
+const MAX_STATUS_BYTES: usize = 32 << 10;
 const PASSWORD_ITEM: &str = "password";
 
 struct Member<'a> {
@@ -49,7 +50,16 @@ pub(super) async fn handle(Shared(ctx): Shared<RpcCtx>, Extension(caller): Exten
         DatabaseRequest::Write(write) => DatabaseReply::Outcome(member.change(DatabaseChange::Write(id, generation, write)).await?),
         DatabaseRequest::CanFailOver => DatabaseReply::Flag(member.can_fail_over(&member.current().await?)),
         DatabaseRequest::Leave => DatabaseReply::Outcome(member.change(DatabaseChange::Leave(id)).await?),
-        DatabaseRequest::Archived(status) if status.error.len() <= MAX_REPORT_BYTES => {
+        DatabaseRequest::History => {
+            let DatabaseKey { job, volume, .. } = &member.key;
+            DatabaseReply::History(databases::history(&ctx.server.view(), &job.namespace, volume, &occasion(&ctx.server).cluster))
+        }
+        DatabaseRequest::Upstream => DatabaseReply::Upstream(member.upstream(&ctx.server.view())),
+        DatabaseRequest::CopyAgain(primary) => DatabaseReply::Flag(member.copy_again(primary).await?),
+        DatabaseRequest::Archived(mut status) if body.len() <= MAX_STATUS_BYTES => {
+            if ctx.server.view().cluster_version() < floe_model::RECOVERY_SINCE {
+                (status.holes, status.damaged_files, status.other_writer) = Default::default();
+            }
             DatabaseReply::Outcome(member.change(DatabaseChange::Archived(id, generation, status)).await?)
         }
         _ => return Err((StatusCode::BAD_REQUEST, "this server does not take that request of a database".to_owned())),
@@ -139,6 +149,17 @@ impl Member<'_> {
         };
         let (entries, index) = row.store.read(key, is_prefix);
         Ok(DatabaseReply::Keys(entries, index))
+    }
+
+    fn upstream(&self, state: &State) -> Option<Upstream> {
+        let row = state.database(&self.key).filter(|row| row.generation() == Some(&self.generation))?;
+        databases::upstream(state, row, self.alloc, self.server.now())
+    }
+
+    async fn copy_again(&self, primary: u32) -> Result<bool, Failure> {
+        let upstream = self.upstream(&self.current().await?).filter(|upstream| upstream.index == primary && upstream.may_copy);
+        let Some(index) = upstream.and(self.alloc.index()) else { return Ok(false) };
+        Ok(self.change(DatabaseChange::Rebuild(self.key.clone(), index)).await? == StoreOutcome::Done)
     }
 
     fn can_fail_over(&self, state: &State) -> bool {

@@ -66,7 +66,7 @@ fn volume_of_store(state: &State) -> String {
 fn plan_upgrade(state: &State, new: &str) -> Option<Release> {
     let deploy = shop(new);
     let found = upgrade::find(state, &deploy, &volume_of_store(state)).ok()?;
-    let steps = found.plan(state, &deploy, Rights::default()).ok()?;
+    let steps = found.plan(state, &deploy, &Rights::default()).ok()?;
     Some(Release { steps, new_volumes: vec![found.place()], ..releases::deploy(state, &deploy).ok()? })
 }
 
@@ -76,7 +76,7 @@ fn plan_stage(state: &State, backup: &SavedVolume, now: Timestamp) -> Option<Rel
     let content = |name: &str| if name == STAGE { Content::Backup(Box::new(backup.clone())) } else { Content::Empty };
     let made: Vec<_> = written_volumes(&deploy.jobs).into_iter().map(|volume| (volume.clone(), content(&volume.name))).collect();
     let new_volumes = placement::place(state, &deploy, &made, None, now).volumes;
-    let steps = provide::plan(state, &deploy, &made, &new_volumes, Rights::default()).ok()?;
+    let steps = provide::plan(state, &deploy, &made, &new_volumes, &Rights::default()).ok()?;
     Some(Release { steps, new_volumes, ..releases::deploy(state, &deploy).ok()? })
 }
 

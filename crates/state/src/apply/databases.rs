@@ -3,7 +3,7 @@
 use super::writer::Writer;
 use crate::{
     command::Outcome,
-    databases::{DatabaseChange, DatabaseRow, GenerationStart, Joined, MAX_SUPERSEDED},
+    databases::{DatabaseChange, DatabaseRow, GenerationStart, Joined, LEADER_KEY, MAX_SUPERSEDED},
 };
 use floe_model::{
     AllocId, Allocation,
@@ -40,6 +40,9 @@ impl Writer<'_> {
             DatabaseChange::Seed(key, member) => Some(self.seed_database(key, *member)),
             DatabaseChange::Rebuild(key, member) => {
                 self.edit_database(key, |row| row.leader().is_some_and(|own| own != *member), |row| _ = row.rebuilds.insert(*member))
+            }
+            DatabaseChange::Depose(key, since) => {
+                self.edit_database(key, |row| row.modify_index == *since, |row| row.store.end_session_with(LEADER_KEY, index))
             }
             DatabaseChange::Remove(key) => self.remove::<DatabaseRow>(key).map(|_| StoreOutcome::Done),
         };
@@ -146,6 +149,7 @@ fn record_archive(row: &mut DatabaseRow, status: &ArchiveStatus) {
     let (earlier, mut status) = (row.archive.take().unwrap_or_default(), status.clone());
     if status.until.is_never() {
         (status.from, status.until, status.base_backup_time) = (earlier.from, earlier.until, earlier.base_backup_time);
+        (status.holes, status.damaged_files) = (earlier.holes, earlier.damaged_files);
     }
     if !status.error.is_empty() && !earlier.error.is_empty() {
         status.failing_since = earlier.failing_since;

@@ -413,6 +413,7 @@ fn merge_results(operation: &mut DataOperation, advance: &Advance, now: Timestam
         keeps_nothing,
         stops_for_database,
         policy,
+        reached,
         id: _,
         from,
         to: _,
@@ -432,6 +433,9 @@ fn merge_results(operation: &mut DataOperation, advance: &Advance, now: Timestam
     }
     if let Some(policy) = policy {
         (operation.dump, operation.policy) = (policy.dump_kind().unwrap_or_default().to_owned(), Some(*policy));
+    }
+    if let Some(point) = &mut operation.archive {
+        point.reached = reached.or(point.reached);
     }
     operation.scratch.take_if(|_| from == OperationPhase::Shutdown);
     operation.resume_time =

@@ -22,6 +22,11 @@ impl DataChange {
     pub(crate) fn changes_method(&self) -> bool {
         matches!(self, Self::Advance(advance) if advance.policy.is_some() || advance.stops_for_database)
     }
+
+    /// Whether it records the time that the recovery of an archive has reached.
+    pub(crate) fn compares_archive(&self) -> bool {
+        matches!(self, Self::Advance(advance) if advance.reached.is_some())
+    }
 }
 
 impl State {

@@ -1,7 +1,7 @@
 //! Saves the output of a `dump` command, and feeds it to `load` in a scratch task.
 
 use super::{
-    RunCommand, blocking,
+    Findings, RunCommand, blocking,
     files::{self, failed},
     journal::Journal,
     place::Place,
@@ -220,7 +220,8 @@ async fn store_output(
         let Some(pipe) = unless_empty(output).await.map_err(|error| format!("read the dump: {error}"))? else { return Ok(None) };
         Ok(Some(repository.save_dump(pipe, labels, &control.progress()).await.map_err(|error| error.to_string())?))
     };
-    let (saved, warning) = tokio::try_join!(store, run(Invocation { pipe: Some(CommandPipe::Output(sender)), ..invocation }))?;
+    let (saved, Findings { warning, .. }) =
+        tokio::try_join!(store, run(Invocation { pipe: Some(CommandPipe::Output(sender)), ..invocation }))?;
     Ok((saved.ok_or_else(|| "the dump command wrote nothing to its standard output".to_owned())?, warning))
 }
 
@@ -229,39 +230,39 @@ async fn unless_empty(output: pipe::Receiver) -> std::io::Result<Option<OwnedFd>
     (rustix::io::ioctl_fionread(&output)? > 0).then(|| output.into_blocking_fd()).transpose()
 }
 
-/// The `Load` step. Returns the commands' warnings.
+/// The `Load` step.
 pub(super) async fn load(
     repository: &Repository,
     journal: Journal,
     [load, check]: [Option<&StepCommand>; 2],
     run: &RunCommand,
     control: &Control,
-) -> Result<String, String> {
+) -> Result<Findings, String> {
     let opened = journal.clone();
     let mut restore = blocking(move || begin_load(&opened)).await?;
     let commands = async {
-        let mut warnings = Vec::new();
+        let mut found = Vec::new();
         if restore.phase == Phase::Prepared {
             let load = load.ok_or("the backup is a dump, but there is no load command")?;
-            warnings.push(match restore.snapshot.as_str() {
+            found.push(match restore.snapshot.as_str() {
                 "" => run(load.into()).await?,
                 snapshot => feed(repository, snapshot, load, run).await?,
             });
         }
         if let Some(check) = check {
-            warnings.push(run(check.into()).await?);
+            found.push(run(check.into()).await?);
         }
-        warnings.retain(|warning| !warning.is_empty());
-        Ok(warnings.join("; "))
+        let warnings: Vec<&str> = found.iter().map(|own| own.warning.as_str()).filter(|warning| !warning.is_empty()).collect();
+        Ok(Findings { warning: warnings.join("; "), ..found.into_iter().next().unwrap_or_default() })
     };
-    let warning = control.cancellable(restore.while_space_lasts(commands)).await?;
+    let found = control.cancellable(restore.while_space_lasts(commands)).await?;
     blocking(move || {
         if restore.is_dump() && files::measure(&restore.new_content())?.files == 0 {
             return Err("the load command left the volume empty: the task keeps its data at another path".to_owned());
         }
         files::sync_disk(&restore.staging)?;
         restore.phase = Phase::Staged;
-        journal.save(&restore).map(|()| warning)
+        journal.save(&restore).map(|()| found)
     })
     .await
 }
@@ -278,7 +279,7 @@ fn begin_load(journal: &Journal) -> Result<Restore, String> {
 }
 
 /// Either side's failure usually fails the other, so both are reported, unless restic's is only the result of the command's.
-async fn feed(repository: &Repository, snapshot: &str, command: &StepCommand, run: &RunCommand) -> Result<String, String> {
+async fn feed(repository: &Repository, snapshot: &str, command: &StepCommand, run: &RunCommand) -> Result<Findings, String> {
     let (sender, input) = oneshot::channel::<pipe::Sender>();
     let write = async {
         let Ok(input) = input.await else { return Ok(()) };
@@ -287,6 +288,8 @@ async fn feed(repository: &Repository, snapshot: &str, command: &StepCommand, ru
     };
     let unread = |error: Error| format!("the dump was not read to its end: {error}");
     match tokio::join!(run(Invocation { pipe: Some(CommandPipe::Input(sender)), ..command.into() }), write) {
+        // An archive that is newer than the dump has taken its place.
+        (Ok(found), _) if found.reached.is_some() && !found.is_from_backup => Ok(found),
         (Err(first), Err(second)) if second.kind == ErrorKind::Unread => Err(first.message),
         (Err(first), Err(second)) => Err(format!("{}; {}", first.message, unread(second))),
         (loaded, written) => written.map_err(unread).and(loaded.map_err(String::from)),

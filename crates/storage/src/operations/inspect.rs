@@ -36,7 +36,7 @@ impl VolumeOperations {
         }
         for (preset, probe) in presets.iter().filter(|(preset, _)| found.fits(*preset)) {
             // A task without the preset's tools or login gets the other method. The probe's output may quote the task's, so it is not logged.
-            if (self.context.run_command)(probe.into()).await.is_ok_and(|warning| warning.is_empty()) {
+            if (self.context.run_command)(probe.into()).await.is_ok_and(|found| found.warning.is_empty()) {
                 return Ok(Method::Dump(*preset));
             }
         }

@@ -7,7 +7,7 @@ impl VolumeOperations {
     /// The `Probe` step. Returns its warning.
     pub(super) async fn probe(&self, volume: &StepVolume, command: Option<&StepCommand>) -> Result<String, String> {
         if let Some(command) = command {
-            return Ok((self.context.run_command)(command.into()).await?);
+            return Ok((self.context.run_command)(command.into()).await?.warning);
         }
         // Mounting a CSI volume takes too long for this. Its backup still warns.
         if volume.kind == StepVolumeKind::Csi {

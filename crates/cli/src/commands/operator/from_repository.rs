@@ -5,6 +5,7 @@
 
 use crate::{
     args::RecoverArgs,
+    commands::volume::operation,
     output::{self, View, row, table},
 };
 use anyhow::{Context, ensure};
@@ -14,7 +15,11 @@ use floe_api::{
     route::endpoint,
     types::{NodeEligibilityRequest, VolumeOperationDetails, VolumeRestoreRequest, VolumeSelector},
 };
-use floe_model::{ids::short, node::SchedulingEligibility, volume_operation::OperationStatus};
+use floe_model::{
+    ids::short,
+    node::SchedulingEligibility,
+    volume_operation::{OperationStatus, VolumeRef},
+};
 use futures::StreamExt;
 use std::{
     collections::BTreeMap,
@@ -76,16 +81,15 @@ pub(in crate::commands) async fn command(client: &ApiClient, args: &RecoverArgs)
 /// Why a volume cannot be restored without the operator, and what to do.
 fn obstacle(lost: &LostVolume) -> Option<String> {
     let volume = &lost.volume;
-    if lost.snapshot_id.is_empty() {
+    if lost.snapshot_id.is_empty() && !lost.has_archive {
         Some("it has no backup; to start without its data, run `floe volume claim delete`".to_owned())
     } else if lost.target_node_id.is_empty() {
+        // A backup's ID would rule the archive out.
+        let backup = if lost.has_archive { String::new() } else { format!(" -backup {}", short(&lost.snapshot_id)) };
         Some(format!(
-            "no node has that name; run `floe volume restore -namespace {} -node {} -backup {} -to-node NODE {}`, which also restores \
+            "no node has that name; run `floe volume restore -namespace {} -node {}{backup} -to-node NODE {}`, which also restores \
              the volumes that were saved with it",
-            volume.namespace,
-            volume.node_name,
-            short(&lost.snapshot_id),
-            volume.name
+            volume.namespace, volume.node_name, volume.name
         ))
     } else {
         None
@@ -114,7 +118,11 @@ fn show(plan: &RecoveryPlan, request: &RecoveryRequest) {
     let volumes = table(["Namespace", "Volume", "Node", "Backup"], &plan.volumes, |lost| {
         let volume = &lost.volume;
         let node = format!("{}{}", volume.node_name, if lost.target_node_id.is_empty() { " (missing)" } else { "" });
-        let backup = if lost.snapshot_id.is_empty() { "none".to_owned() } else { output::timestamp(lost.snapshot_time.0) };
+        let backup = match (!lost.snapshot_id.is_empty()).then_some(lost.snapshot_time) {
+            time if lost.has_archive => operation::archives_end(None, time),
+            Some(time) => output::timestamp(time.0),
+            None => "none".to_owned(),
+        };
         row![volume.namespace, volume.name, node, backup]
     });
     volumes.then(View::line("")).when(!plan.volumes.is_empty()).print();
@@ -129,19 +137,21 @@ fn show(plan: &RecoveryPlan, request: &RecoveryRequest) {
 async fn restore_and_report(client: &ApiClient, lost: &LostVolume, started: &Started) -> bool {
     let client = client.in_namespace(lost.volume.namespace.as_str());
     match restore(&client, lost, started).await.with_context(|| format!("restore {}", lost.volume)) {
-        Ok(operation) => {
-            output::line(format!("Restored {}", lost.volume));
-            if !operation.warning.is_empty() {
-                output::warning(&operation.warning);
+        Ok(done) => {
+            let source = if lost.has_archive { format!(" from {}", operation::restored(&done)) } else { String::new() };
+            output::line(format!("Restored {}{source}", lost.volume));
+            if !done.warning.is_empty() {
+                output::warning(&done.warning);
             }
             true
         }
         Err(error) => {
             output::error(&error);
-            if lost.has_archive {
-                let (namespace, name) = (&lost.volume.namespace, &lost.volume.name);
+            if lost.has_archive && !lost.snapshot_id.is_empty() {
+                let (VolumeRef { namespace, name, node_name, .. }, id) = (&lost.volume, short(&lost.snapshot_id));
                 output::note(&format!(
-                    "If its archive is lost, floe volume restore -namespace {namespace} -to-node NODE {name} restores its last dump."
+                    "If its archive is lost, floe volume restore -namespace {namespace} -backup {id} -to-node {node_name} {name} restores \
+                     its last dump."
                 ));
             }
             false
@@ -157,13 +167,15 @@ async fn start(client: &ApiClient, lost: &LostVolume, started: &mut BTreeMap<Str
     let volume = &lost.volume;
     let request = VolumeRestoreRequest {
         volume: VolumeSelector { name: volume.name.clone(), kind: volume.kind.to_string(), node: volume.node_id.to_string() },
-        snapshot_id: if lost.has_archive { String::new() } else { lost.snapshot_id.clone() },
-        at: if lost.has_archive { "latest" } else { "" }.to_owned(),
+        snapshot_id: lost.snapshot_id.clone(),
+        newest: true,
         target_node: lost.target_node_id.to_string(),
         ..VolumeRestoreRequest::default()
     };
     let first = client.call(endpoint::RestoreVolume, &[], &request).await?.value;
-    started.extend(first.together.into_iter().map(|other| (other.snapshot_id, other.operation_id)));
+    started.extend(
+        first.together.into_iter().filter(|other| !other.snapshot_id.is_empty()).map(|other| (other.snapshot_id, other.operation_id)),
+    );
     Ok(first.id)
 }
 

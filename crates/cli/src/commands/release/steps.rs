@@ -88,8 +88,11 @@ fn result(step: &DataStep) -> Option<String> {
         DataAction::Dump => format!("backup {backup} is a dump by the new image's tools"),
         DataAction::BackUp | DataAction::FirstDump => format!("backup {backup} of {volume}"),
         DataAction::Create => format!("Created the empty volume {:?} on node {}", volume.name, volume.node_name),
-        DataAction::Fill if step.operation.as_ref().is_some_and(|restore| restore.archive.is_some()) => {
-            format!("filled {volume} from the archive")
+        DataAction::Fill if let Some(restore) = step.operation.as_ref().filter(|restore| restore.archive.is_some()) => {
+            format!(
+                "filled {volume} from the archive{}",
+                if restore.snapshot_id.is_empty() { "" } else { " or its last dump, whichever is newer" }
+            )
         }
         DataAction::Fill => format!("filled {volume} from backup {backup}"),
         DataAction::Delete => format!("deleted {volume}"),

@@ -1,7 +1,10 @@
 //! Finds what can be done for each volume of a dead node, before anything is changed.
 
 use super::Loss;
-use crate::output::{self, View, row, table};
+use crate::{
+    commands::volume::operation,
+    output::{self, View, row, table},
+};
 use anyhow::Context;
 use floe_api::{
     ApiClient, ApiError,
@@ -42,8 +45,7 @@ impl<'a> Plan<'a> {
                 rows.push(row![namespace, volume.name, users, plan.add_member(lost)]);
                 continue;
             }
-            let at = if lost.archive.as_ref().is_some_and(|archive| !archive.from.is_never()) { "latest" } else { "" }.to_owned();
-            if at.is_empty()
+            if lost.archive.as_ref().is_none_or(|archive| archive.from.is_never())
                 && !overwrites_copies
                 && let Some(copy) = newer_copy_elsewhere(&client, loss, lost, target).await.with_context(failure)?
             {
@@ -53,25 +55,20 @@ impl<'a> Plan<'a> {
                 rows.push(row![namespace, volume.name, users, format!("NOT RESTORED: {reason}")]);
                 continue;
             }
-            let request = VolumeRestoreRequest {
-                volume: selector(lost),
-                target_node: target.id.to_string(),
-                at,
-                dry_run: true,
-                ..Default::default()
-            };
+            let request =
+                VolumeRestoreRequest { volume: selector(lost), target_node: target.id.to_string(), dry_run: true, ..Default::default() };
             let backup = match client.call(endpoint::RestoreVolume, &[], &request).await {
-                Ok(_) if !request.at.is_empty() => {
-                    plan.restores.push((client, VolumeRestoreRequest { dry_run: false, ..request }));
-                    "the end of its archive".to_owned()
-                }
                 Ok(planned) => {
                     let planned = planned.value;
-                    if covered.insert(planned.snapshot_id.clone()) {
-                        plan.restores.push((client, VolumeRestoreRequest { snapshot_id: planned.snapshot_id, dry_run: false, ..request }));
+                    let (snapshot_id, newest) = (planned.snapshot_id.clone(), operation::reads_archive(&planned));
+                    if snapshot_id.is_empty() || covered.insert(snapshot_id.clone()) {
+                        plan.restores.push((client, VolumeRestoreRequest { snapshot_id, newest, dry_run: false, ..request }));
                     }
                     covered.extend(planned.together.into_iter().map(|other| other.snapshot_id));
-                    output::age(planned.snapshot_time.0)
+                    match planned.is_from_archive {
+                        true => operation::archives_end(planned.reaches, planned.backup_time),
+                        false => output::age(planned.snapshot_time.0),
+                    }
                 }
                 Err(ApiError::Refused { status: 400 | 404, message, .. }) => {
                     plan.add_refused(&client, loss, lost, target, overwrites_copies, message).await.with_context(failure)?
@@ -118,7 +115,7 @@ impl<'a> Plan<'a> {
             reason = newer_copy_advice(copy, "deletes it");
         }
         let is_needed = loss.jobs.iter().any(|job| job.namespace == *namespace && jobs.contains(&job.id) && writes(job, &volume.name));
-        let has_nothing = latest.is_none() && lost.last_backup_time.is_never() && copy.is_none();
+        let has_nothing = latest.is_none() && lost.last_backup_time.is_never() && copy.is_none() && lost.archive.is_none();
         if is_needed && has_nothing && volume.kind == VolumeKind::Named.as_str() {
             self.without_backup.push(lost);
         } else if is_needed {

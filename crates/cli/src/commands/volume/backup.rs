@@ -91,7 +91,7 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         together: rest.iter().map(|name| VolumeRestorePart { volume: selector(name, &args.select), snapshot_id: String::new() }).collect(),
         only: args.only,
         undo: args.undo,
-        at: args.at.clone().unwrap_or_default(),
+        at: args.at.clone(),
         snapshot_id,
         in_place: true,
         target_name: args.to.clone().unwrap_or_default(),
@@ -122,9 +122,10 @@ pub(super) async fn restore(client: &ApiClient, args: &VolumeRestoreArgs) -> any
         part.snapshot_id = by_name.or_else(by_id).map(|other| other.snapshot_id.clone()).unwrap_or_default();
     }
     // An age names a later time once the user has answered.
-    if args.at.is_some() && !planned.snapshot_time.is_never() {
-        request.at = planned.snapshot_time.to_string();
+    if planned.is_from_archive && !planned.snapshot_time.is_never() {
+        request.at = Some(planned.snapshot_time.to_string());
     }
+    request.newest = args.at.is_none() && operation::reads_archive(&planned);
     (request.snapshot_id, request.dry_run) = (planned.snapshot_id, false);
     let started = client.call(endpoint::RestoreVolume, &query, &request).await.map_err(start_error)?.value;
     let named = if rest.is_empty() { vec![started] } else { operation::with_sets(&[started]) };
@@ -160,7 +161,7 @@ async fn name_whole_set(client: &ApiClient, request: &mut VolumeRestoreRequest) 
 fn replacement(planned: &VolumeOperationDetails) -> Option<String> {
     let (source, target) = operation::replaced(planned).zip(planned.target.as_ref())?;
     let backup = match planned.is_from_archive {
-        true if planned.snapshot_time.is_never() => "the last state in its archive".to_owned(),
+        true if planned.snapshot_time.is_never() => operation::archives_end(planned.reaches, planned.backup_time),
         true => format!("its state at {}", time_and_age(planned.snapshot_time)),
         false => format!("backup {} of {}", output::id(&planned.snapshot_id, false), time_and_age(planned.snapshot_time)),
     };

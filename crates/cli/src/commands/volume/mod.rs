@@ -3,7 +3,7 @@
 mod backup;
 mod csi;
 mod database;
-mod operation;
+pub(super) mod operation;
 mod overview;
 mod relocate;
 mod repository;

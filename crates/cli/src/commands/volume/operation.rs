@@ -19,6 +19,7 @@ use floe_api::{
     route::endpoint,
     types::{AllocationListStub, VolumeLocation, VolumeOperationDetails as Operation, VolumeOverview, VolumeProgress, VolumeSetMember},
 };
+use floe_model::Timestamp;
 use floe_model::{
     Nanos,
     ids::short,
@@ -73,9 +74,23 @@ pub(in crate::commands) fn load_query(ignores_errors: bool) -> Vec<(&'static str
 pub(super) fn with_sets(operations: &[Operation]) -> Vec<Operation> {
     let mut all = operations.to_vec();
     for first in operations {
-        for VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time, takes_over } in first.together.clone() {
+        for VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time, is_from_archive, takes_over } in
+            first.together.clone()
+        {
             if id.is_empty() || all.iter().all(|known| known.id != id) {
-                all.push(Operation { id, source, target, snapshot_id, snapshot_time, takes_over, together: Vec::new(), ..first.clone() });
+                all.push(Operation {
+                    id,
+                    source,
+                    target,
+                    snapshot_id,
+                    snapshot_time,
+                    is_from_archive,
+                    takes_over,
+                    backup_time: None,
+                    reaches: None,
+                    together: Vec::new(),
+                    ..first.clone()
+                });
             }
         }
     }
@@ -242,12 +257,33 @@ fn place(volume: Option<&VolumeLocation>) -> String {
     volume.map_or_else(|| "-".to_owned(), describe)
 }
 
-fn restored(operation: &Operation) -> String {
+/// Whether a planned restore takes any volume of its set from an archive.
+pub(in crate::commands) fn reads_archive(planned: &Operation) -> bool {
+    planned.is_from_archive || planned.together.iter().any(|other| other.is_from_archive)
+}
+
+/// What a restore of the newest data will read. `reaches` is the last time that the archive is known to have.
+pub(in crate::commands) fn archives_end(reaches: Option<Timestamp>, backup: Option<Timestamp>) -> String {
+    let known = reaches.map(|time| format!(" ({} or later)", output::timestamp(time.0)));
+    let rival = backup
+        .filter(|time| Some(*time) >= reaches)
+        .map(|time| format!(", or the backup of {} if that is newer", output::timestamp(time.0)));
+    format!("the archive's end{}{}", known.unwrap_or_default(), rival.unwrap_or_default())
+}
+
+/// What a restore reads, or has read.
+pub(in crate::commands) fn restored(operation: &Operation) -> String {
     match operation.snapshot_id.as_str() {
-        _ if operation.is_from_archive && operation.snapshot_time.is_never() => "the archive's end".to_owned(),
+        _ if operation.is_from_archive && operation.snapshot_time.is_never() => match operation.reaches {
+            Some(time) if operation.status == OperationStatus::Complete.as_str() => {
+                format!("the archive up to {}", output::timestamp(time.0))
+            }
+            reaches => archives_end(reaches, operation.backup_time),
+        },
         _ if operation.is_from_archive => format!("the archive at {}", output::timestamp(operation.snapshot_time.0)),
         "" => "the state before the last restore".to_owned(),
-        id => format!("backup {}", output::id(id, false)),
+        id if operation.snapshot_time.is_never() => format!("backup {}", output::id(id, false)),
+        id => format!("backup {} of {}", output::id(id, false), output::timestamp(operation.snapshot_time.0)),
     }
 }
 

@@ -56,6 +56,10 @@ impl<'a> CheckRequest<'a> {
                 None => {
                     // Read the body of a success too, so that the service does not see a reset connection.
                     let start = read_body_start(body, deadline.min(Instant::now() + BODY_TIMEOUT)).await;
+                    if self.check.asks_patroni_for_primary() && status_code == 200 && is_being_promoted(&start) {
+                        let output = "it is being promoted, and takes no writes yet".to_owned();
+                        return RequestOutcome::Done(Outcome { status: CheckStatus::Critical, status_code, output });
+                    }
                     if (200..400).contains(&status_code) { HTTP_OK.to_owned() } else { start }
                 }
             };
@@ -101,6 +105,11 @@ impl<'a> CheckRequest<'a> {
         let request = defaults.chain(configured).fold(request, |request, (name, value)| request.header(name, value));
         request.body(Full::new(Bytes::from(self.body.to_owned()))).map_err(|e| format!("cannot run the check: {e}"))
     }
+}
+
+/// Patroni calls a member the primary as soon as that has the key, while its server may replay its log for many more seconds.
+fn is_being_promoted(status: &str) -> bool {
+    serde_json::from_str::<serde_json::Value>(status).is_ok_and(|status| status.get("role").is_some_and(|role| role == "replica"))
 }
 
 /// Reads the start of a body until `deadline`.

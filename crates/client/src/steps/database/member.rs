@@ -3,10 +3,12 @@
 use super::{
     archive, consul, former_member, hung_disk, script_arguments,
     settings::{self, Endpoint, Patroni},
+    standby,
 };
 use crate::{
     archive_store::{ArchiveStore, MOUNT_POINT},
     events::{Event, send},
+    exec::{self, Unattended},
     host::Host,
     steps::Launch,
     task::error::{LaunchError, blocking},
@@ -21,7 +23,7 @@ use floe_model::{
     container_network::is_isolated,
     disconnect::group_of,
     failover::{PATRONI_PORT, STORE_PORT},
-    managed_database::{ArchivePoint, MemberOrder, generation_start},
+    managed_database::{MemberOrder, generation_start},
 };
 use floe_node::{
     files::{Attributes, read_beneath, write_beneath},
@@ -41,10 +43,11 @@ const PLAN_FILE: &str = "floe-plan";
 const REPORT_FILE: &str = "floe-report";
 const ORDER_FILE: &str = "floe-order";
 const MAX_FILE_BYTES: usize = 64 << 10;
+const MAX_OUTPUT_BYTES: usize = 32 << 20;
 const REPORT_POLL: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(1);
 /// The retention of an archive whose `backup` block has only counts.
-const DEFAULT_KEEP: Nanos = Nanos::from_hours(30 * 24);
+pub(super) const DEFAULT_KEEP: Nanos = Nanos::from_hours(30 * 24);
 
 /// What a restarted agent cannot derive from the job. It is kept in the secrets directory.
 #[derive(Default, Serialize, Deserialize)]
@@ -64,12 +67,17 @@ pub(super) struct Files {
 }
 
 impl Files {
-    fn of(spec: &TaskSpec) -> Self {
+    pub(super) fn of(spec: &TaskSpec) -> Self {
         Self { secrets: spec.dirs.secrets.clone(), local: spec.dirs.local.clone() }
     }
 
-    fn read(&self, name: &str) -> Option<String> {
+    pub(super) fn read(&self, name: &str) -> Option<String> {
         read_beneath(&self.secrets, name, MAX_FILE_BYTES).ok().flatten()
+    }
+
+    /// Reads a file that is too large for the secrets directory. Blocks.
+    pub(super) fn read_local(&self, name: &str) -> Result<String, String> {
+        read_beneath(&self.local, name, MAX_OUTPUT_BYTES).map_err(|error| error.to_string())?.ok_or_else(|| format!("{name} is missing"))
     }
 
     fn write_in(directory: &Path, name: &str, content: &str) -> Result<(), String> {
@@ -77,7 +85,7 @@ impl Files {
             .map_err(|error| error.to_string())
     }
 
-    fn write(&self, name: &str, content: &str) -> Result<(), String> {
+    pub(super) fn write(&self, name: &str, content: &str) -> Result<(), String> {
         Self::write_in(&self.secrets, name, content)
     }
 
@@ -97,7 +105,8 @@ impl Files {
             Self::write_in(&self.local, "floe-settings.ca.pem", &pem)?;
         }
         let days = archive.keep.to_std().as_secs().div_ceil(24 * 3_600);
-        self.write_setting("pgbackrest.conf", &settings::pgbackrest(&access.options, days, archive.queue_bytes))
+        self.write_setting("pgbackrest.conf", &settings::pgbackrest(&access.options, days, archive.queue_bytes))?;
+        access.error.map_or(Ok(()), Err)
     }
 }
 
@@ -109,7 +118,7 @@ pub(super) struct ArchiveUse<'a> {
     pub(super) queue_bytes: u64,
 }
 
-fn data_directory(spec: &TaskSpec) -> Result<String, String> {
+pub(super) fn data_directory(spec: &TaskSpec) -> Result<String, String> {
     let path = spec
         .env
         .get("PGDATA")
@@ -121,30 +130,12 @@ fn data_directory(spec: &TaskSpec) -> Result<String, String> {
 /// Puts the script before the task's own command.
 pub(super) fn wrap(spec: &mut TaskSpec, action: &str) {
     let own = std::mem::replace(&mut spec.command, "sh".to_owned());
-    spec.args = script_arguments(action).into_iter().chain([own]).chain(std::mem::take(&mut spec.args)).collect();
+    spec.args = script_arguments().into_iter().chain([action.to_owned(), own]).chain(std::mem::take(&mut spec.args)).collect();
 }
 
-fn mount(spec: &mut TaskSpec, source: Option<PathBuf>, read_only: bool) {
+pub(super) fn mount(spec: &mut TaskSpec, source: Option<PathBuf>, read_only: bool) {
     spec.volumes.extend(source.map(|source| Volume { source, destination: MOUNT_POINT.into(), read_only, follows_node: false }));
     spec.volumes.sort_by(|a, b| a.destination.cmp(&b.destination));
-}
-
-/// Makes a scratch task recover an archive.
-pub(crate) async fn prepare_recovery(launch: &mut Launch, store: Option<ArchiveStore>, point: ArchivePoint) -> Result<(), LaunchError> {
-    let prepare = move |spec: &mut TaskSpec| {
-        data_directory(spec)?;
-        let (namespace, volume) = (&point.namespace, point.volume.as_str());
-        let archive = ArchiveUse { namespace, volume, keep: DEFAULT_KEEP, queue_bytes: u64::from(u32::MAX) };
-        Files::of(spec).write_archive(store.as_ref(), &archive)?;
-        mount(spec, store.map(|store| store.directory(namespace, volume)).transpose()?.flatten(), true);
-        // PostgreSQL reads a space and an offset, in place of RFC 3339's letters.
-        let time = if point.time.is_never() { String::new() } else { point.time.to_string().replace('T', " ").replace('Z', "+00") };
-        spec.env.insert("FLOE_RECOVER_AT".to_owned(), time);
-        spec.env.insert("FLOE_RECOVER_SECONDS".to_owned(), (point.time.0 / Nanos::from_secs(1).0).to_string());
-        wrap(spec, "recover");
-        Ok(())
-    };
-    launch.update_spec(prepare).await
 }
 
 /// Makes a task start as a member of its database. A store that cannot be used keeps no database from starting, and is returned as a warning.
@@ -243,6 +234,26 @@ impl Member {
         processes.await.ok()?.remove(&self.task)
     }
 
+    /// Runs an action of the script in the task, and returns its output.
+    pub(super) async fn run_script(&self, arguments: Vec<String>, timeout: Duration) -> Result<String, String> {
+        let process = self.process().await.ok_or("the task is not running")?;
+        let command = ["sh".to_owned()].into_iter().chain(script_arguments()).chain(arguments).collect();
+        let mut output = Vec::new();
+        let keep = |data: &[u8]| output.extend(data.iter().take(MAX_OUTPUT_BYTES.saturating_sub(output.len())));
+        let unattended = Unattended { process, command, timeout, pipe: None, network_of: None };
+        let code = exec::run_piped(unattended, self.host.config.exe.clone(), keep).await?;
+        let output = String::from_utf8_lossy(&output);
+        match code {
+            Some(0) => Ok(output.into_owned()),
+            Some(_) => Err(output
+                .split(|c: char| c.is_whitespace() || c.is_control())
+                .filter(|word| !word.is_empty())
+                .collect::<Vec<_>>()
+                .join(" ")),
+            None => Err(format!("pgBackRest did not end within {timeout:?}")),
+        }
+    }
+
     /// The volume's directory on the node.
     pub(super) fn volume_path(&self) -> Option<PathBuf> {
         let alloc = self.alloc();
@@ -283,7 +294,11 @@ impl Member {
         let servers = self.follow_orders(&plan).await?;
         let as_member = async {
             let Some(listener) = listener else { return };
-            tokio::join!(consul::serve(listener, servers.clone(), &plan.token), hung_disk::watch(self, &servers));
+            tokio::join!(
+                consul::serve(listener, servers.clone(), &plan.token),
+                hung_disk::watch(self, &servers),
+                standby::attend(self, &servers)
+            );
         };
         let archiving = async {
             if group.has_archive() {

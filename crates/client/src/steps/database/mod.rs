@@ -1,14 +1,18 @@
 //! Runs a database with failover or an archive in its task, in place of the task's own command.
 //!
 //! `postgres.sh` reports the data directory and follows the servers' orders. While the server runs, the agent serves Patroni's sessions and
-//! keys, works on the archive, and restarts the task when the database is replaced.
+//! keys, works on the archive with `archive.sh`, attends to a standby, and restarts the task when the database is replaced.
 
 mod archive;
+mod catalog;
 mod consul;
 mod former_member;
 mod hung_disk;
+mod log;
 mod member;
+mod recovery;
 mod settings;
+mod standby;
 
 use super::step::{Hook, Launch, Step, TaskHook};
 use crate::{
@@ -25,11 +29,11 @@ use member::Member;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
-const SCRIPT: &str = include_str!("postgres.sh");
+const SCRIPT: &str = concat!(include_str!("postgres.sh"), include_str!("archive.sh"), "\"$action\" \"$@\"\n");
 
-/// The arguments of `sh` that run one of the script's actions.
-fn script_arguments(action: &str) -> Vec<String> {
-    ["-c", SCRIPT, "floe-postgres", action].map(str::to_owned).into()
+/// The arguments of `sh` that run the script. An action and its arguments follow.
+fn script_arguments() -> [String; 3] {
+    ["-c", SCRIPT, "floe-postgres"].map(str::to_owned)
 }
 
 pub(super) struct Database {
@@ -77,7 +81,7 @@ impl Step for Database {
         Box::pin(async move {
             let (store, task) = (self.store.borrow().clone(), launch.draft.task.name.clone());
             if let Some(point) = ScratchSetup::of(&launch.alloc).filter(|setup| setup.task == task).and_then(|setup| setup.archive) {
-                member::prepare_recovery(launch, store, point).await?;
+                recovery::prepare(launch, store, point).await?;
             } else if is_database(launch) {
                 if let Some(warning) = member::prepare(launch, store).await? {
                     send(&launch.events, Event::DriverMessage(task, format!("The archive does not work: {warning}"))).await;

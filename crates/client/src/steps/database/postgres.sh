@@ -1,8 +1,8 @@
 #!/bin/sh
-# Starts PostgreSQL under Patroni or with an archive, and works on that archive.
+# Starts PostgreSQL under Patroni or with an archive. The agent appends archive.sh, and a call of the action's function.
 #
-# usage: member | single | leave | recover COMMAND...   in place of the task's own command
-#        archive | base-backup TYPE | drop STANZA   in the running task
+# usage: member | single | leave COMMAND...   in place of the task's own command
+#        standstill HOST PORT MEMBER   in the running task
 #
 # The agent and this script exchange files in the secrets directory: the script reports what PGDATA has, and gets an order for each report.
 # shellcheck disable=SC2016,SC2030,SC2031 # sql sets its variables only for its client, and sh -c expands its own
@@ -58,12 +58,6 @@ sql() (
   "${client:-run_psql}" "$@"
 )
 run_psql() { psql --no-psqlrc --no-password --quiet --no-align --tuples-only --set ON_ERROR_STOP=1 "$@"; }
-run_pgbackrest() {
-  $as_owner pgbackrest --config="$home/pgbackrest.conf" --pg1-port="$PGPORT" --pg1-socket-path="$PGHOST" --pg1-user="$PGUSER" --pg1-database=template1 "$@"
-}
-# Runs a command of pgBackRest that connects to the server.
-online() { client=run_pgbackrest sql --stanza="$(cat "$marker")" "$@"; }
-offline() { $as_owner pgbackrest --config="$home/pgbackrest.conf" "$@"; }
 
 # Sleeps such that a signal ends the script at once, also as PID 1.
 pause() { sleep "$1" & wait $!; }
@@ -243,17 +237,6 @@ leave() {
   exec "$@"
 }
 
-# The stanza of the generation that ran at the time, or the latest that has a base backup.
-choose_stanza() {
-  stanzas=$(offline repo-ls backup --sort=desc) || fail 'the store of archives cannot be read'
-  for stanza in $stanzas; do
-    case $stanza in db-?????????????) ;; *) continue ;; esac
-    [ -z "$FLOE_RECOVER_AT" ] || [ "${stanza#db-}" -le "${FLOE_RECOVER_SECONDS}000" ] || continue
-    ! offline repo-ls "backup/$stanza" | grep -q 'F$' || return 0
-  done
-  fail "the archive has no base backup${FLOE_RECOVER_AT:+ from before $FLOE_RECOVER_AT}"
-}
-
 # usage: start_copy [SERVER_ARGUMENT...]. The copy must not act on the outside world, as a subscription would.
 start_copy() {
   echo 'local all all trust' >"$home/hba" && hand_over "$home/hba"
@@ -263,68 +246,19 @@ start_copy() {
     -c max_logical_replication_workers=0 -c archive_mode=off -c logging_collector=off -c synchronous_standby_names= "$@"
 }
 
-replay() {
-  need pgbackrest postgres psql grep sed
-  choose_stanza
-  prepare_directory
-  set -- --type=default
-  [ -z "$FLOE_RECOVER_AT" ] || set -- --type=time --target="$FLOE_RECOVER_AT" --target-action=promote
-  offline --stanza="$stanza" "$@" restore || fail "pgBackRest could not restore a base backup${FLOE_RECOVER_AT:+ from before $FLOE_RECOVER_AT}"
-  until start_copy; do
-    grep -q 'recovery ended before configured recovery target' "$home/log" || fail "the recovery has failed: $(grep 'FATAL\|PANIC\|ERROR' "$home/log")"
-    # The primary archives a commit at least each minute.
-    [ "$(date +%s)" -lt $((FLOE_RECOVER_SECONDS + 90)) ] || fail "the archive ends before $FLOE_RECOVER_AT; choose an earlier time, or latest"
-    : >"$home/log"
-    pause 5
-  done
-  [ -z "${POSTGRES_PASSWORD_FILE:-}" ] || POSTGRES_PASSWORD=$(cat "$POSTGRES_PASSWORD_FILE")
-  # As after the load of a dump, the superuser has the task's password.
-  sql --set password="${POSTGRES_PASSWORD:-}" <<'END'
-ALTER SYSTEM RESET restore_command;
-ALTER SYSTEM RESET recovery_target_time;
-ALTER SYSTEM RESET recovery_target_action;
-ALTER SYSTEM RESET recovery_target_timeline;
-DROP ROLE IF EXISTS floe_failover;
-SELECT format('ALTER ROLE CURRENT_USER PASSWORD %L', :'password') WHERE :'password' <> '' \gexec
-END
-  # The arguments name this directory, and would make the data look like a member's.
-  echo postgres >"$PGDATA/postmaster.opts"
+# usage: standstill HOST PORT MEMBER. Prints where this standby stands, if the primary would give it its log, and is ahead.
+standstill() {
+  export PGPASSWORD PGCONNECT_TIMEOUT=5
+  PGPASSWORD=$(cat "$home/password")
+  unset PGHOSTADDR PGSERVICE PGSSLMODE PGOPTIONS
+  primary="host=$1 port=$2 user=floe_failover"
+  run_psql "$primary replication=true" --command IDENTIFY_SYSTEM >/dev/null
+  # A server that is not consistent yet takes no connections, and only its process's title names the segment that it replays.
+  own=$(sql --command "SELECT CASE WHEN pg_is_wal_replay_paused() THEN 'paused' ELSE pg_last_wal_replay_lsn()::text END" 2>/dev/null) || own=0/0
+  [ "$own" != paused ] || return 0
+  title=$(grep -ahos '^postgres: db: startup [a-z ]*[0-9A-F]\{24\}' /proc/[0-9]*/cmdline | sed 's/.* .\{8\}//' | sort) || true
+  [ "$own$title" != 0/0 ] || return 0
+  run_psql "$primary dbname=template1" --command "SELECT 'floe-stands $own $title' WHERE pg_current_wal_lsn() <> '$own'
+    AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = '$3' AND state = 'streaming')"
 }
 
-# The scratch task of a restore or drill. The operation's load command waits for the result, which is empty after a success.
-recover() {
-  copy_settings
-  trap on_signal INT TERM QUIT
-  (
-    trap 'mv "$home/errors" "$home/result"' EXIT
-    trap on_signal TERM
-    exec 2>"$home/errors"
-    replay
-    trap - EXIT
-    : >"$home/result"
-    wait "$server"
-  ) &
-  worker=$!
-  trap 'kill -TERM "$worker" 2>/dev/null && wait "$worker"; exit 0' INT TERM QUIT
-  while :; do pause 3600; done
-}
-
-# Prints the timeline, and the time up to which everything is archived. A standby prints nothing.
-archive() {
-  [ "$(sql --command 'SELECT NOT pg_is_in_recovery()' 2>/dev/null)" = t ] || return 0
-  need pgbackrest
-  copy_settings
-  [ "$(sql --command 'SHOW archive_command')" = "$FLOE_ARCHIVE_COMMAND" ] || fail "the job's own archive_command or archive_mode overrides that of the archive"
-  online stanza-create
-  # A recovery stops only at a commit, so an idle database needs some too.
-  now=$(sql --command 'SELECT floor(extract(epoch FROM now())), txid_current()')
-  online check
-  echo "floe-archived ${now%%|*} $(sql --command 'SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)')"
-  printf 'floe-info %s\n' "$(offline info --output=json)"
-}
-
-case $action in
-  member | single | leave | recover | archive) "$action" "$@" ;;
-  base-backup) online --type="$1" backup ;;
-  drop) offline --stanza="$1" stop && offline --stanza="$1" --force stanza-delete ;;
-esac

@@ -23,9 +23,12 @@ pub(super) const SHARED: [&str; 9] = [
 /// Patroni sets these by itself.
 pub(super) const REPLACED: [&str; 2] = ["listen_addresses", "port"];
 
-/// Without pgBackRest, the log is let go. It would otherwise fill the disk of a database that was never going to archive it.
+/// Without pgBackRest, the log is let go. It would otherwise fill the disk of a database that was never going to archive it. Patroni runs
+/// the command too, before it rewinds a former primary, and from another directory.
 pub(super) fn archive_command() -> String {
-    format!("test -z \"$FLOE_ARCHIVE\" || pgbackrest --config={HOME}/pgbackrest.conf --stanza=$(cat floe-generation) archive-push %p")
+    format!(
+        "test -z \"$FLOE_ARCHIVE\" || pgbackrest --config={HOME}/pgbackrest.conf --stanza=$(cat \"$PGDATA/floe-generation\") archive-push %p"
+    )
 }
 
 /// PostgreSQL's settings for an archive. Half a minute leaves the other half for the upload.

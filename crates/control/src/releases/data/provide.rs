@@ -5,14 +5,16 @@ use crate::{
     volumes::{
         backup::{backup_of, dump_kind},
         presets::Rigor,
-        restore::{self, Wish},
+        restore::{
+            self, Wish,
+            source::{self, Goal, Occasion},
+        },
         select::{PlanError, Selector},
         sets::whole,
     },
 };
 use floe_model::{
     Job, JobStatus, Namespace, Node, Timestamp,
-    backup_policy::Database,
     data_step::{DataAction, DataStep},
     data_volume::DataVolume,
     release::JobRelease,
@@ -23,14 +25,16 @@ use floe_model::{
 use floe_state::{State, known_volumes::KnownVolume};
 
 /// What the caller has asked for, and may do.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Rights {
     /// What a load does about faults.
     pub rigor: Rigor,
     /// Whether it has a management token.
     pub is_privileged: bool,
-    /// The time at which databases are taken from their archives, in place of their latest dumps, and the present time.
-    pub archive: Option<(Timestamp, Timestamp)>,
+    /// Which data the volumes of PostgreSQL get.
+    pub goal: Goal,
+    /// The cluster and the time of the request.
+    pub occasion: Occasion,
 }
 
 /// Where a new volume gets its content.
@@ -143,8 +147,11 @@ pub(super) fn fill(
     volume: &DataVolume,
     node: &Node,
     job: Option<&Job>,
-    rights: Rights,
+    rights: &Rights,
 ) -> Result<DataStep, PlanError> {
+    let source =
+        source::choose(state, if source::is_postgres_dump(backup) { rights.goal } else { Goal::Backup }, backup, &rights.occasion)?;
+    let backup = &source.planned_as(backup);
     let wish = Wish { target_name: volume.name.clone(), target_node: node.id.to_string(), only: true, ..Wish::default() };
     let planned = restore::plan(state, namespace, &(wish, backup.clone()))?;
     if planned.operation.stops_users() {
@@ -155,9 +162,7 @@ pub(super) fn fill(
     }
     let scratch = restore::loader(state, job, rights.rigor, backup, &planned.target)?;
     let mut operation = DataOperation { scratch, ..planned.operation };
-    if let Some((time, now)) = rights.archive.filter(|_| backup.labels.dump == Database::Postgres.as_str()) {
-        restore::archive::redirect(state, &mut operation, backup, time, now)?;
-    }
+    source.apply(state, &mut operation)?;
     let mut step = DataStep::new(DataAction::Fill, planned.target);
     (step.source, step.operation) = (Some(restore::origin(backup)), Some(operation));
     Ok(step)
@@ -172,7 +177,7 @@ pub fn plan(
     deploy: &Deploy,
     wanted: &[(DataVolume, Content)],
     places: &[VolumeRef],
-    rights: Rights,
+    rights: &Rights,
 ) -> Result<Vec<DataStep>, PlanError> {
     let mut steps = Vec::new();
     for (volume, content) in wanted {

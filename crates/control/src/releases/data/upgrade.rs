@@ -153,7 +153,7 @@ impl Upgrade<'_> {
     ///
     /// # Errors
     /// If the node cannot dump or load, or the new version has no task that could.
-    pub fn plan(&self, state: &State, deploy: &Deploy, rights: Rights) -> Result<Vec<DataStep>, PlanError> {
+    pub fn plan(&self, state: &State, deploy: &Deploy, rights: &Rights) -> Result<Vec<DataStep>, PlanError> {
         let old = &self.source.volume;
         let node = capable_node(state, old, true).map_err(PlanError::Invalid)?;
         let mut backup = backup_of(old, self.source.policy.as_ref().filter(|block| block.job.namespace == deploy.namespace));

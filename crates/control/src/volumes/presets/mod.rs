@@ -75,9 +75,16 @@ pub fn probe(policy: &BackupPolicy, group: &TaskGroup) -> Option<Vec<String>> {
     of_block(policy, group, "probe", &[])
 }
 
-/// The `load` command of a scratch task that recovers an archive. The task does that by itself, and writes its result to this file.
-pub fn await_recovery() -> Vec<String> {
-    let script =
-        r#"result=/dev/shm/floe-postgres/result; until [ -e $result ]; do sleep 1; done; [ ! -s $result ] || { cat $result >&2; exit 1; }"#;
-    ["sh", "-c", script].map(str::to_owned).into()
+/// The `load` command of a scratch task that recovers an archive. The task does that by itself, and leaves its errors, its findings and
+/// whether it prefers the backup in files. `otherwise` then loads that backup's dump; it is empty if there is none.
+pub fn await_recovery(otherwise: &[String]) -> Vec<String> {
+    let script = r#"home=/dev/shm/floe-postgres
+until [ -e $home/result ]; do sleep 0.2; done
+[ ! -s $home/result ] || { cat $home/result >&2; exit 1; }
+[ ! -e $home/findings ] || cat $home/findings >&2
+[ -e $home/passed-over ] || exit 0
+[ $# = 0 ] || exec "$@"
+echo "the archive ends before the volume's latest backup; restore that with -backup ID" >&2
+exit 1"#;
+    ["sh", "-c", script, "floe-recovery"].map(str::to_owned).into_iter().chain(otherwise.iter().cloned()).collect()
 }

@@ -485,6 +485,8 @@ load() {
   case $(od -An -N5 -tx1 "$work/head") in
     ' 50 47 44 4d 50') need pg_restore && set -- load_database pg_restore --file=- ;;
     ' 1f 8b'* | ' 28 b5 2f fd'* | ' fd 37 7a'* | ' 42 5a 68'* | ' 50 4b'*) fail "the file is compressed, as by gzip: unpack it first" ;;
+    ' ff fe'* | ' fe ff'*) fail "the file is in UTF-16, as PowerShell's > saves it: dump again with --file, or convert it with iconv" ;;
+    ' 2d 2d 0d 0a'*) fail "the file has CRLF line ends, which would change its data: dump again with --file, or convert it with dos2unix" ;;
     ' 74 6f 63 2e 64') fail "the file is a tar archive of pg_dump: convert it with pg_restore --file" ;;
     *)
       case $(grep -ax -m 1 -e '-- PostgreSQL database \(cluster \)*dump' -e '-- floe: begin' "$work/head") in

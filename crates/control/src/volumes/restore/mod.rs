@@ -1,9 +1,9 @@
 //! Plans restores: which backup is read, where it is written, and what that may overwrite. The caller checks permissions, and asks the
 //! nodes whether volumes are empty.
 
-pub mod archive;
 mod choose;
 mod load;
+pub mod source;
 mod target;
 mod warnings;
 

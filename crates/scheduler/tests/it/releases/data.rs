@@ -117,7 +117,7 @@ fn begin_upgrade(w: &mut World) {
 
 fn begin_upgrade_to(w: &mut World, deploy: Deploy) {
     let found = upgrade::find(&w.state, &deploy, "db15").unwrap();
-    let steps = found.plan(&w.state, &deploy, Rights::default()).unwrap();
+    let steps = found.plan(&w.state, &deploy, &Rights::default()).unwrap();
     let new = Release { steps, new_volumes: vec![found.place()], ..releases::deploy(&w.state, &deploy).unwrap() };
     let command = Command::from(releases::begin_reviewed(&w.state, new, review(w, &["db15"]).unwrap()).unwrap());
     assert_eq!(w.run(command), Outcome::Done);

@@ -3,11 +3,10 @@
 use super::steps::capable_node;
 use floe_control::volumes::{
     presets::Rigor,
-    restore::archive,
+    restore::source::{self, Goal, Occasion},
     scratch_job::{self, Purpose},
     sets::Sets,
 };
-use floe_model::Timestamp;
 use floe_model::volume_operation::{DataOperation, OperationKind, VolumeRef};
 use floe_restic::{IMPORTED_DUMP, SavedVolume};
 use floe_state::{State, known_volumes::VolumePolicy};
@@ -50,11 +49,12 @@ pub(crate) fn plan(
 }
 
 /// A drill that recovers the volume's archive to its end. If it cannot start, it has the error, and records that.
-pub(crate) fn of_archive(state: &State, volume: &VolumeRef, block: &VolumePolicy, now: Timestamp) -> DataOperation {
-    let backup = archive::stand_in(state, volume);
+pub(crate) fn of_archive(state: &State, volume: &VolumeRef, block: &VolumePolicy, occasion: &Occasion) -> DataOperation {
+    let backup = source::stand_in(state, volume);
     let planned = plan(state, volume, block, &backup, &[]).and_then(|mut operations| {
         let mut operation = operations.pop().ok_or("the drill has no volume")?;
-        archive::redirect(state, &mut operation, &backup, Timestamp::NEVER, now).map_err(|error| error.to_string())?;
+        let source = source::choose(state, Goal::Newest, &backup, occasion);
+        source.and_then(|source| source.apply(state, &mut operation)).map_err(|error| error.to_string())?;
         Ok(operation)
     });
     planned.unwrap_or_else(|error| DataOperation { error, archive: Some(Default::default()), ..drill_of(volume, block) })

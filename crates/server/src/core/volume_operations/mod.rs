@@ -110,3 +110,9 @@ pub(crate) async fn start_backup(server: &Server, first: DataOperation) -> Resul
         Err(error) => Err(error),
     }
 }
+
+/// This cluster and the present time, for the choice of a restore's source.
+pub(crate) fn occasion(server: &super::Server) -> floe_control::volumes::restore::source::Occasion {
+    let cluster = server.consensus().cluster().map(|id| id.to_string()).unwrap_or_default();
+    floe_control::volumes::restore::source::Occasion { cluster, now: server.now() }
+}

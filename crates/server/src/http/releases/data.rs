@@ -2,7 +2,7 @@
 //! could take each step by hand.
 
 use super::rehearse;
-use crate::http::volume_backups::restore::archive_time;
+use crate::{core::volume_operations::occasion, http::volume_backups::restore::goal_at};
 use crate::{
     core::volume_operations::{backup_of, catalog::Catalog, repository::configured},
     http::{
@@ -12,6 +12,7 @@ use crate::{
         volume_backups::{self, restore, select::check_mount, start::authorized_set},
     },
 };
+use floe_control::volumes::restore::source::{Goal, Occasion};
 use floe_control::{
     releases::{
         Deploy,
@@ -24,7 +25,6 @@ use floe_control::{
     },
     volumes::{presets::Rigor, restore::Wish},
 };
-use floe_model::Timestamp;
 use floe_model::{
     Namespace,
     acl::Capability,
@@ -47,7 +47,8 @@ struct Asked<'q> {
     creates_volumes: bool,
     ignores_errors: bool,
     /// The time to which `from` restores databases from their archives, and the present time.
-    at: Option<(Timestamp, Timestamp)>,
+    at: Option<Goal>,
+    occasion: Occasion,
 }
 
 /// What a deploy does to its app's data.
@@ -80,7 +81,8 @@ impl<'q> Asked<'q> {
             from: text("from").map(Namespace::new),
             creates_volumes: flag("create_volumes")?,
             ignores_errors: flag("ignore_errors")?,
-            at: text("at").map(|at| Ok::<_, Failure>((archive_time(ctx, at)?, ctx.server()?.now()))).transpose()?,
+            at: ctx.query.get("at").map(|at| goal_at(ctx, at)).transpose()?,
+            occasion: occasion(ctx.server()?),
         };
         match &asked.from {
             Some(from) if *from == "*" => Err(Failure::bad("-from names one namespace")),
@@ -99,7 +101,8 @@ impl<'q> Asked<'q> {
         Rights {
             rigor: if self.ignores_errors { Rigor::IgnoreErrors } else { otherwise },
             is_privileged: ctx.principal.is_operator(),
-            archive: self.at,
+            goal: self.at.unwrap_or_default(),
+            occasion: self.occasion.clone(),
         }
     }
 
@@ -187,12 +190,12 @@ pub(super) async fn prepare(ctx: &Ctx, state: &State, deploy: &Deploy) -> Result
     let mut prepared = place(ctx, state, deploy, &made, upgrade.as_ref().map(upgrade::Upgrade::place))?;
     prepared.warnings.extend(warnings);
     // An upgrade comes last, because the app is down from its second step on.
-    prepared.steps = run_blocking(|| provide::plan(state, deploy, &made, &prepared.new_volumes, asked.rights(ctx, Rigor::Normal)))?;
+    prepared.steps = run_blocking(|| provide::plan(state, deploy, &made, &prepared.new_volumes, &asked.rights(ctx, Rigor::Normal)))?;
     if asked.at.is_some() {
         prepared.warnings.extend(provide::without_archive(&prepared.steps).map_err(|reason| Failure::bad(format!("-at: {reason}")))?);
     }
     if let Some(upgrade) = upgrade {
-        prepared.steps.extend(run_blocking(|| upgrade.plan(state, deploy, asked.rights(ctx, Rigor::Strict)))?);
+        prepared.steps.extend(run_blocking(|| upgrade.plan(state, deploy, &asked.rights(ctx, Rigor::Strict)))?);
     }
     for step in &prepared.steps {
         authorize(ctx, state, &deploy.namespace, step).await?;

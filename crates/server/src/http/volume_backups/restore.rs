@@ -8,6 +8,7 @@ use super::{
 use crate::{
     core::volume_operations::{
         catalog::{Catalog, not_listed},
+        occasion,
         steps::capable_node,
     },
     http::{
@@ -21,8 +22,11 @@ use axum::http::StatusCode;
 use floe_api::types::{VolumeRestoreRequest, VolumeSelector};
 use floe_control::volumes::{
     facts::{Presence, presence, worked_on},
-    restore::{self, Part, Planned, Request, Wish, origin},
-    select::is_in_use,
+    restore::{
+        self, Part, Planned, Request, Wish, origin,
+        source::{self, Goal},
+    },
+    select::{PlanError, is_in_use},
 };
 use floe_model::{
     Namespace, Timestamp,
@@ -54,9 +58,9 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     let (server, listing) = (ctx.server()?, list_repository(ctx).await?);
     let (state, mut backups) = (linearizable(server).await?, floe_restic::volume_backups(&listing.snapshots));
     backups.retain(|backup| is_restorable(backup) && source == *backup.labels.namespace);
-    if !request.at.is_empty() {
-        let operation = from_archive(ctx, &state, (&namespace, &source), &request, &backups)?;
-        return launch(ctx, &state, &request, vec![operation], &[]).await;
+    let prepare_from = |part: &Part, goal| prepare(ctx, &state, &request, &namespace, part, goal);
+    if let Some((part, goal)) = archived_part(ctx, &state, &source, &request, &backups)? {
+        return launch(ctx, &state, &request, vec![prepare_from(&part, goal)?], &backups).await;
     }
     let catalog = Catalog::new(server, &earlier, &listing);
     let name = &request.volume.name;
@@ -65,15 +69,17 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     {
         return Err(Failure::text(StatusCode::NOT_FOUND, format!("{}: see `floe problems`", not_listed(missing))));
     }
+    // Choosing a set gives its other parts their IDs.
+    let is_latest = request.newest || (request.snapshot_id.is_empty() && request.together.iter().all(|part| part.snapshot_id.is_empty()));
     let prepare = |part: &Part| {
-        let planned = authorized_plan(ctx, &state, &catalog, &namespace, part)?;
-        let scratch = if part.1.labels.dump.is_empty() {
-            None
-        } else {
-            let given = request.job.as_ref().map(|_| databases::admit(ctx, &state, &namespace, request.job.clone(), &request.app));
-            restore::loader(&state, given.transpose()?.as_ref(), databases::rigor(ctx)?, &part.1, &planned.target)?
-        };
-        Ok(DataOperation { scratch, ..planned.operation })
+        let (wish, backup) = part;
+        let current = run_blocking(|| restore::plan(&state, &namespace, part))?.current;
+        let goal = current.as_ref().filter(|_| is_latest && source == namespace).map(|volume| source::default_goal(&state, volume));
+        let operation = prepare_from(part, goal.unwrap_or_default())?;
+        match catalog.doubt(backup, current.as_ref()).filter(|_| wish.snapshot_id.is_empty() && operation.archive.is_none()) {
+            Some(doubt) => Err(Failure::bad(format!("{doubt}: choose a backup from `floe volume backups`, and give it with -backup ID"))),
+            None => Ok(operation),
+        }
     };
     let named = run_blocking(|| restore::choose_parts(&state, &source, wishes, &backups, server.now()))?;
     let mut operations = named.iter().map(prepare).collect::<Result<Vec<_>, Failure>>()?;
@@ -87,41 +93,65 @@ pub(in crate::http) async fn start(ctx: &Ctx) -> Result<Reply, Failure> {
     launch(ctx, &state, &request, operations, &backups).await
 }
 
-/// The time that `At` or the query parameter `at` names; unset for the archive's end.
-pub(in crate::http) fn archive_time(ctx: &Ctx, text: &str) -> Result<Timestamp, Failure> {
+/// What `At` or the query parameter `at` asks for. An empty text, as from an unset variable, is no time.
+pub(in crate::http) fn goal_at(ctx: &Ctx, text: &str) -> Result<Goal, Failure> {
     if text == "latest" {
-        return Ok(Timestamp::NEVER);
+        return Ok(Goal::Newest);
     }
     let time =
         Timestamp::parse_past(text, ctx.server()?.now()).map_err(|reason| Failure::bad(format!("-at {text:?}: {reason}, or latest")))?;
-    Ok(time.max(Timestamp(1)))
+    Ok(Goal::Time(time.max(Timestamp(1))))
 }
 
-/// Plans the restore of a database from its archive. The volume need not exist any more, if a dump says what it was.
-fn from_archive(
+/// The one part of a request that names a time, or a lost database that has nothing but its archive. The volume need not exist any more, if
+/// a dump says what it was.
+fn archived_part(
     ctx: &Ctx,
     state: &State,
-    (namespace, source): (&Namespace, &Namespace),
+    source: &Namespace,
     request: &VolumeRestoreRequest,
     backups: &[SavedVolume],
-) -> Result<DataOperation, Failure> {
-    if !request.snapshot_id.is_empty() || !request.together.is_empty() {
+) -> Result<Option<(Part, Goal)>, Failure> {
+    let asked = request.at.as_deref().map(|text| goal_at(ctx, text)).transpose()?;
+    let is_chosen = !request.snapshot_id.is_empty() && asked != Some(Goal::Newest);
+    if asked.is_some() && (is_chosen || !request.together.is_empty()) {
         return Err(Failure::bad("-at restores one volume from its archive, and takes no backup ID"));
     }
-    let (time, now) = (archive_time(ctx, &request.at)?, ctx.server()?.now());
-    let wanted = wish(request, &request.volume, "");
-    let backup = match select::volume(state, source, &request.volume, false) {
-        Ok(known) => restore::archive::stand_in(state, &known.volume),
-        Err(failure) => run_blocking(|| restore::choose_backup(state, source, &wanted, backups.to_vec(), now)).map_err(|_| failure)?,
+    let (wanted, now) = (wish(request, &request.volume, &request.snapshot_id), ctx.server()?.now());
+    let known = select::volume(state, source, &request.volume, false).map(|known| known.volume);
+    let is_lost = known.as_ref().is_ok_and(|volume| source::default_goal(state, volume) == Goal::Newest);
+    let Some(goal) = asked.or((is_lost && !is_chosen && request.together.is_empty()).then_some(Goal::Newest)) else { return Ok(None) };
+    let backup = match (run_blocking(|| restore::choose_backup(state, source, &wanted, backups.to_vec(), now)), known) {
+        (_, Ok(volume)) if goal != Goal::Newest => source::stand_in(state, &volume),
+        (Err(PlanError::NotFound(_)), Ok(volume)) if wanted.snapshot_id.is_empty() => source::stand_in(state, &volume),
+        _ if asked.is_none() => return Ok(None),
+        (Err(PlanError::NotFound(_)), Err(failure)) => return Err(failure),
+        (latest, _) => latest?,
     };
-    let part = (wanted, backup);
+    Ok(Some(((wanted, backup), goal)))
+}
+
+/// The operation for one part, if the caller may read its source and write its target.
+fn prepare(
+    ctx: &Ctx,
+    state: &State,
+    request: &VolumeRestoreRequest,
+    namespace: &Namespace,
+    (wish, backup): &Part,
+    goal: Goal,
+) -> Result<DataOperation, Failure> {
+    let source = source::choose(state, goal, backup, &occasion(ctx.server()?))?;
+    let part = (wish.clone(), source.planned_as(backup));
     let planned = run_blocking(|| restore::plan(state, namespace, &part))?;
     authorize(ctx, state, namespace, &part, &planned)?;
-    let given = request.job.as_ref().map(|_| databases::admit(ctx, state, namespace, request.job.clone(), &request.app)).transpose()?;
-    let scratch = restore::loader(state, given.as_ref(), databases::rigor(ctx)?, &part.1, &planned.target);
-
-    let mut operation = DataOperation { scratch: scratch?, ..planned.operation };
-    restore::archive::redirect(state, &mut operation, &part.1, time, now)?;
+    let scratch = if part.1.labels.dump.is_empty() {
+        None
+    } else {
+        let given = request.job.as_ref().map(|_| databases::admit(ctx, state, namespace, request.job.clone(), &request.app));
+        restore::loader(state, given.transpose()?.as_ref(), databases::rigor(ctx)?, &part.1, &planned.target)?
+    };
+    let mut operation = DataOperation { scratch, ..planned.operation };
+    source.apply(state, &mut operation)?;
     Ok(operation)
 }
 
@@ -151,17 +181,6 @@ async fn launch(
 /// What may be wrong with the data of `backup`, which is one of `all`.
 pub(in crate::http) fn backup_warnings(state: &State, backup: &SavedVolume, all: &[SavedVolume]) -> Vec<String> {
     databases::torn_warning(state, backup).into_iter().chain(restore::partial_warning(backup, all)).collect()
-}
-
-/// Plans one part, if the caller may read its backup and write its target, and the backup is not in doubt.
-fn authorized_plan(ctx: &Ctx, state: &State, catalog: &Catalog<'_>, namespace: &Namespace, part: &Part) -> Result<Planned, Failure> {
-    let (request, backup) = part;
-    let planned = run_blocking(|| restore::plan(state, namespace, part))?;
-    authorize(ctx, state, namespace, part, &planned)?;
-    if let Some(doubt) = catalog.doubt(backup, planned.current.as_ref()).filter(|_| request.snapshot_id.is_empty()) {
-        return Err(Failure::bad(format!("{doubt}: choose a backup from `floe volume backups`, and give it with -backup ID")));
-    }
-    Ok(planned)
 }
 
 fn authorize(ctx: &Ctx, state: &State, namespace: &Namespace, (request, backup): &Part, planned: &Planned) -> Result<(), Failure> {

@@ -106,9 +106,14 @@ pub(super) fn join(ctx: &Ctx, state: &State, wanted: &DataOperation, backups: &[
     let running = state.operation_on(&wanted.target.as_ref().unwrap_or(&wanted.volume).key())?;
     let is_same = (running.kind, running.consistency, &running.snapshot_id, running.scheduled_for, &running.volume.namespace)
         == (wanted.kind, wanted.consistency, &wanted.snapshot_id, wanted.scheduled_for, &wanted.volume.namespace);
-    (is_same && running.is_follower() && running.error.is_empty() && !running.is_cancel_requested).then(|| {
-        Reply::written(&views::started(ctx, running, state.rest_of_set(running).map(|other| &**other), backups), running.create_index)
-    })
+    (is_same
+        && running.archive.is_some() == wanted.archive.is_some()
+        && running.is_follower()
+        && running.error.is_empty()
+        && !running.is_cancel_requested)
+        .then(|| {
+            Reply::written(&views::started(ctx, running, state.rest_of_set(running).map(|other| &**other), backups), running.create_index)
+        })
 }
 
 pub(in crate::http) async fn backup(ctx: &Ctx) -> Result<Reply, Failure> {

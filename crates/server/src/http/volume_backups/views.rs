@@ -4,6 +4,7 @@ use super::task_output;
 use crate::{core::volume_operations::Activity, http::Ctx};
 use floe_api::types::{VolumeBackup, VolumeLocation, VolumeOperationDetails, VolumeOverview, VolumeSetMember};
 use floe_control::cron::Schedule;
+use floe_control::volumes::restore::source;
 use floe_model::{
     Namespace, Timestamp,
     backup_policy::Consistency,
@@ -60,6 +61,8 @@ pub(super) fn details(ctx: &Ctx, op: &DataOperation, activity: Option<Activity>)
     let op = &*task_output::operation(ctx, op);
     let Activity { waiting, progress } = activity.filter(|_| op.is_running()).unwrap_or_default();
     let is_backup = op.kind == OperationKind::Backup;
+    let archive = op.archive.as_ref().filter(|point| !point.is_passed_over());
+    let time = archive.map(|point| point.time);
     VolumeOperationDetails {
         id: op.id.clone(),
         namespace: op.volume.namespace.clone(),
@@ -74,8 +77,10 @@ pub(super) fn details(ctx: &Ctx, op: &DataOperation, activity: Option<Activity>)
         error: op.error.clone(),
         warning: op.warning.clone(),
         snapshot_id: op.snapshot_id.clone(),
-        snapshot_time: op.archive.as_ref().map_or(Timestamp::NEVER, |point| point.time),
-        is_from_archive: op.archive.is_some(),
+        snapshot_time: op.archive.as_ref().and_then(|point| point.backup_time.filter(|_| archive.is_none())).or(time).unwrap_or_default(),
+        is_from_archive: archive.is_some(),
+        backup_time: archive.and_then(|point| point.backup_time),
+        reaches: archive.and_then(|point| point.reached),
         consistency: if is_backup { consistency(op.consistency, false, &op.dump) } else { String::new() },
         size_bytes: op.bytes,
         transferred_bytes: op.transferred_bytes,
@@ -105,10 +110,13 @@ pub(super) fn started<'a>(
     let of_backup = |op: &DataOperation| backups.iter().find(|backup| backup.id == op.snapshot_id).map(|backup| backup.time);
     let time = |op: &DataOperation| op.archive.as_ref().map(|point| point.time).or_else(|| of_backup(op)).unwrap_or_default();
     let member = |op| {
-        let VolumeOperationDetails { id, source, target, snapshot_id, takes_over, .. } = details(ctx, op, None);
-        VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time: time(op), takes_over }
+        let VolumeOperationDetails { id, source, target, snapshot_id, takes_over, is_from_archive, .. } = details(ctx, op, None);
+        VolumeSetMember { operation_id: id, source, target, snapshot_id, snapshot_time: time(op), is_from_archive, takes_over }
     };
-    VolumeOperationDetails { snapshot_time: time(first), together: rest.into_iter().map(member).collect(), ..details(ctx, first, None) }
+    let end = |point| Some(source::reported(&ctx.server().ok()?.view(), point)?.spans().last()?.until);
+    let reaches = first.archive.as_ref().filter(|point| point.time.is_never()).and_then(end);
+    let together = rest.into_iter().map(member).collect();
+    VolumeOperationDetails { snapshot_time: time(first), reaches, together, ..details(ctx, first, None) }
 }
 
 fn describe(op: &DataOperation) -> &'static str {

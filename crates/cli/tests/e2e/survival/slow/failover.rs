@@ -3,6 +3,8 @@
 mod data;
 mod faults;
 mod keys;
+mod recovery;
+mod repair;
 mod shop;
 mod speed;
 mod stores;

@@ -36,7 +36,14 @@ pub(super) fn lost(state: &State, backups: &[SavedVolume]) -> Vec<LostVolume> {
         }
     }
     present.iter().for_each(|volume| drop(volumes.remove(&place(volume))));
-    volumes.into_values().collect()
+    // Each member of a database that an upgrade has replaced has a record of the same dump.
+    let is_claimed =
+        |volume: &VolumeRef| state.volume_claims().any(|claim| !claim.released && state.claimed_volume(claim).key() == volume.key());
+    let mut planned = BTreeSet::new();
+    volumes
+        .into_values()
+        .filter(|lost| planned.insert(lost.snapshot_id.clone()) || lost.snapshot_id.is_empty() || is_claimed(&lost.volume))
+        .collect()
 }
 
 fn describe(state: &State, volume: VolumeRef, backups: &[SavedVolume]) -> LostVolume {

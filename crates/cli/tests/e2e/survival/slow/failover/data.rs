@@ -146,6 +146,11 @@ fn an_upgrade_loads_the_dump_into_new_members() {
             shop.sh("floe failover switchover db").ok();
         }
         assert_eq!(Vec::from_iter(shop.rows("")), ["first", "second", "third"]);
+        shop.sh("floe volume backup third").ok();
+        thread::sleep(Duration::from_secs(30));
+        let output = super::recovery::lose_all_and_recover(shop);
+        assert_eq!(output.matches("Restored").count(), 3, "{output}");
+        assert_eq!(Vec::from_iter(shop.rows("")), ["first", "second", "third"]);
     });
 }
 

@@ -2,13 +2,23 @@
 //! The times are never asserted.
 
 use super::shop::{Shop, now, on_machines};
-use crate::{cluster::leader, world::eventually};
+use crate::{api::text, cluster::leader, world::eventually};
 use std::{thread, time::Duration};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     PowerCut,
     Partition,
+    /// The machine is cut off for this many seconds.
+    Blip(u64),
+    /// The machine sends, but receives nothing from the others.
+    OneWay,
+    /// The power fails again a few seconds after it has returned.
+    TwoPowerCuts,
+    /// All three machines lose power.
+    Blackout,
+    /// Patroni stops while its PostgreSQL runs.
+    FrozenPatroni,
     HungDisk,
     /// A drain and a reboot, as `cluster apply` does them.
     Reboot,
@@ -24,7 +34,7 @@ enum Fault {
 const OUTAGE: Duration = Duration::from_secs(30);
 
 /// Runs an operator's command. An election may be under way, or a standby may have just missed a check. Neither refusal changes anything.
-fn operate(shop: &Shop<'_>, machine: usize, line: &str) {
+pub(super) fn operate(shop: &Shop<'_>, machine: usize, line: &str) {
     let is_temporary = |error: &str| ["no cluster leader", "a standby is behind"].iter().any(|reason| error.contains(reason));
     eventually(line, || Some(shop.sh_on(machine, line)).filter(|outcome| !is_temporary(&outcome.stderr))).ok();
 }
@@ -51,6 +61,36 @@ fn cause(shop: &Shop<'_>, fault: Fault, victim: usize, at_least: Duration) {
             machines.isolate(Some(victim));
             last();
             machines.isolate(None);
+        }
+        Fault::Blip(seconds) => {
+            machines.isolate(Some(victim));
+            thread::sleep(Duration::from_secs(seconds));
+            machines.isolate(None);
+            last();
+        }
+        Fault::OneWay => {
+            machine.host.drop_all_from(&others.map(|other| machines.all[other].host));
+            last();
+            machines.isolate(None);
+        }
+        Fault::TwoPowerCuts => {
+            machines.power_off(victim, &[]);
+            machines.boot(victim);
+            thread::sleep(at_least.min(Duration::from_secs(8)));
+            cause(shop, Fault::PowerCut, victim, Duration::ZERO);
+        }
+        Fault::Blackout => {
+            (0..3).for_each(|index| machines.power_off(index, &[]));
+            thread::scope(|scope| (0..3).for_each(|index| drop(scope.spawn(move || machines.boot(index)))));
+        }
+        Fault::FrozenPatroni => {
+            let members = shop.status(victim).unwrap()["Members"].as_array().unwrap().clone();
+            let alloc = text(&members.iter().find(|member| member["NodeName"] == name).unwrap()["AllocID"]).to_owned();
+            let signal = |signal| operate(shop, others[0], &format!("floe alloc signal -namespace shop -s {signal} {alloc}"));
+            signal("SIGSTOP");
+            thread::sleep(OUTAGE);
+            last();
+            signal("SIGCONT");
         }
         Fault::HungDisk => {
             machine.disk.as_ref().unwrap().hang();
@@ -92,7 +132,7 @@ pub(super) fn make_leader(shop: &Shop<'_>, index: usize) {
         let id = agents[index].api().try_get("/v1/agent/self")?["stats"]["client"]["node_id"].clone();
         let leads = leader(&agents, &agents[index]).name() == agents[index].name();
         if !leads {
-            shop.sh(&format!("floe operator raft transfer-leadership -peer-id {}", crate::api::text(&id)));
+            shop.sh(&format!("floe operator raft transfer-leadership -peer-id {}", text(&id)));
         }
         leads.then_some(())
     });
@@ -116,6 +156,32 @@ fn the_loss_of_the_primary_loses_no_row() {
         shop.open();
         for (fault, leads) in [(Fault::PowerCut, false), (Fault::PowerCut, true), (Fault::Partition, true), (Fault::HungDisk, true)] {
             measure(shop, fault, 0, leads, Duration::from_secs(2));
+        }
+    });
+}
+
+#[test]
+fn a_short_loss_of_the_link_causes_no_failover_and_a_longer_one_loses_no_row() {
+    on_machines(&[], |shop| {
+        shop.open();
+        let timeline = shop.timeline();
+        for leads in [false, true] {
+            measure(shop, Fault::Blip(3), 0, leads, Duration::from_secs(8));
+        }
+        assert_eq!(shop.timeline(), timeline);
+        // The link returns during the vote, or the election.
+        for seconds in 5..=8 {
+            measure(shop, Fault::Blip(seconds), 0, false, Duration::from_secs(5));
+        }
+    });
+}
+
+#[test]
+fn rare_faults_lose_no_row() {
+    on_machines(&[], |shop| {
+        shop.open();
+        for fault in [Fault::OneWay, Fault::TwoPowerCuts, Fault::FrozenPatroni, Fault::Blackout] {
+            measure(shop, fault, 0, false, Duration::from_secs(4));
         }
     });
 }
@@ -160,9 +226,25 @@ fn planned_work_and_the_loss_of_floe_lose_no_row() {
 /// `FLOE_FAULT_SEED` chooses another batch.
 #[test]
 fn random_faults_lose_no_row() {
-    use Fault::{AgentRestart, HungDisk, Partition, PowerCut, QuorumLoss, Reboot, SnapshotRestore, Switchover};
-    const KINDS: [Fault; 10] =
-        [PowerCut, PowerCut, Partition, Partition, HungDisk, Reboot, AgentRestart, QuorumLoss, SnapshotRestore, Switchover];
+    use Fault::{AgentRestart, Blackout, Blip, FrozenPatroni, HungDisk, OneWay, Partition, PowerCut, QuorumLoss, Reboot};
+    use Fault::{SnapshotRestore, Switchover, TwoPowerCuts};
+    const KINDS: [Fault; 15] = [
+        PowerCut,
+        PowerCut,
+        Partition,
+        Blip(6),
+        Blip(7),
+        OneWay,
+        TwoPowerCuts,
+        Blackout,
+        FrozenPatroni,
+        HungDisk,
+        Reboot,
+        AgentRestart,
+        QuorumLoss,
+        SnapshotRestore,
+        Switchover,
+    ];
     let seed: u64 = std::env::var("FLOE_FAULT_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut draws = (1..).map(move |draw| crate::histories::mix(seed, draw));
     let mut below = move |limit: usize| usize::try_from(draws.next().unwrap()).unwrap() % limit;

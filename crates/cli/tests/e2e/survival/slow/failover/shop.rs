@@ -18,6 +18,7 @@ use std::{
 };
 
 pub(super) const REPLICATED: &str = r#"count = 3; failover.database = "postgres"; backup = { database = "postgres"; archive = true; };"#;
+pub(super) const ARCHIVED: &str = r#"backup = { database = "postgres"; archive = true; schedule = "manual"; };"#;
 pub(super) const PLAIN: &str = r#"backup.database = "postgres";"#;
 
 const JOBS: &str = r#"{
@@ -218,11 +219,21 @@ impl Shop<'_> {
         }
     }
 
-    /// Waits until the archive can restore a time.
+    /// The archive's status, from a machine that is on.
+    pub(super) fn archive(&self) -> ArchiveStatus {
+        let index = self.machines.all.iter().position(|machine| machine.agent.is_running()).unwrap();
+        eventually("the archive has a status", || serde_json::from_value(self.status(index)?["Archive"].clone()).ok())
+    }
+
+    /// Waits until the archive can restore a time, or a later one.
     pub(super) fn await_archive(&self, time: f64) {
         eventually("the archive reaches the time", || {
-            let archive: ArchiveStatus = serde_json::from_value(self.status(0)?["Archive"].clone()).ok()?;
-            (!archive.from.is_never() && Nanos(archive.until.0).to_std().as_secs_f64() > time).then_some(())
+            self.archive().spans().pop().filter(|span| Nanos(span.until.0).to_std().as_secs_f64() > time)
         });
+    }
+
+    /// The number of failovers and switchovers so far, plus one.
+    pub(super) fn timeline(&self) -> u32 {
+        self.all_acks().iter().map(|ack| ack.timeline).max().unwrap()
     }
 }

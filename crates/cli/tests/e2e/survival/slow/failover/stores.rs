@@ -58,24 +58,43 @@ fn an_archive_is_kept_in_s3() {
     });
 }
 
-#[test]
-fn an_archive_is_kept_on_sftp() {
+/// Runs a test with OpenSSH's three kinds of host key, the NixOS module's file of known hosts, and the world's directory as the home.
+fn on_sftp(path: impl FnOnce(&World) -> String + Send, test: impl FnOnce(&Shop<'_>) + Send) {
     let store = |world: &World| {
-        let keys = "for key in host user; do ssh-keygen -q -t ed25519 -N '' -f $key; done";
-        sh(world, &format!("{keys}; echo \"[{STORE}]:2222 $(cut -d' ' -f1,2 host.pub)\" >known")).ok();
+        let keys = "for kind in rsa ecdsa ed25519; do ssh-keygen -q -t $kind -N '' -f $kind; done; ssh-keygen -q -t ed25519 -N '' -f user";
+        sh(world, &format!("{keys}; echo \"* $(cut -d' ' -f1,2 ed25519.pub)\" >known")).ok();
         let dir = world.dir();
-        json!({ "repository": format!("sftp://root@{STORE}:2222{}/archive", dir.display()), "ssh_key_file": dir.join("user"), "known_hosts_file": dir.join("known") })
+        json!({ "repository": format!("sftp://root@{STORE}:2222/{}", path(world)), "ssh_key_file": dir.join("user"), "known_hosts_file": dir.join("known") })
     };
     with_store(&[], store, |shop| {
         let dir = shop.world.dir().display();
+        let keys = ["rsa", "ecdsa", "ed25519"].map(|kind| format!("HostKey {dir}/{kind}\n")).concat();
         let settings = format!(
-            "ListenAddress {STORE}:2222\nHostKey {dir}/host\nAuthorizedKeysFile {dir}/user.pub\nStrictModes no\nPidFile none\nSubsystem sftp internal-sftp\n"
+            "ListenAddress {STORE}:2222\n{keys}AuthorizedKeysFile {dir}/user.pub\nStrictModes no\nPidFile none\nSubsystem sftp internal-sftp -d {dir}\n"
         );
         let config = shop.world.file("sshd_config", settings);
         sh(shop.world, "mkdir -p /run/sshd").ok();
         let sshd = shop.world.program("/usr/sbin/sshd", &["-D", "-e", "-f", config.to_str().unwrap()]);
         let _sshd = shop.machines.all[2].host.run(|| Running::start(sshd));
-        goes_back_to_a_time(shop);
-        sh(shop.world, "test -d archive/shop/db/backup").ok();
+        test(shop);
+        sh(shop.world, "test -n \"$(ls archive/shop/db/backup)\"").ok();
+    });
+}
+
+#[test]
+fn an_archive_is_kept_on_sftp_below_the_home() {
+    on_sftp(|_| "archive".to_owned(), goes_back_to_a_time);
+}
+
+#[test]
+fn an_archive_on_sftp_stays_at_the_absolute_path_of_the_last_release() {
+    let path = |world: &World| {
+        sh(world, "mkdir -p archive/shop/db/backup").ok();
+        format!("{}/archive", world.dir().strip_prefix("/").unwrap().display())
+    };
+    on_sftp(path, |shop| {
+        shop.declare(super::shop::ARCHIVED, "patroni17", "db");
+        shop.sh("floe deploy").ok();
+        shop.await_archive(0.0);
     });
 }
