@@ -2,7 +2,7 @@
 
 use super::{outage::patiently, resolve, rollout::confirm};
 use crate::{
-    args::failover::{DatabaseArgs, FailoverCommand, MemberArgs},
+    args::failover::{FailoverCommand, MemberArgs},
     output::{self, View, or_dash, row, table},
 };
 use anyhow::ensure;
@@ -31,7 +31,10 @@ pub(super) async fn command(client: &ApiClient, command: &FailoverCommand) -> an
             ensure!(!groups.is_empty(), "job {job:?} has no group with failover, role checks or an archive");
             Ok(sections(&groups))
         }
-        FailoverCommand::Switchover(database) => switchover(client, database).await,
+        FailoverCommand::Switchover(database) => {
+            let node = switch_over(client, &resolve::job(client, &database.job).await?, database.group.as_deref()).await?;
+            Ok(View::line(format!("The primary is now on node {node}")))
+        }
         FailoverCommand::Rebuild(member) => {
             let question = format!("Delete the database's copy on node {}, and copy it from the primary?", member.node);
             change_member(client, member, FailoverAction::Rebuild, &question).await
@@ -48,9 +51,9 @@ async fn read(client: &ApiClient, job: &str) -> anyhow::Result<Vec<ReplicatedGro
     Ok(client.call(endpoint::JobFailover(job.to_owned()), &[], &()).await?.value)
 }
 
-fn request(database: &DatabaseArgs, action: FailoverAction) -> FailoverRequest {
+fn request(group: Option<&str>, action: FailoverAction) -> FailoverRequest {
     let mut request = FailoverRequest::default();
-    (request.action, request.task_group) = (action.as_str().to_owned(), database.group.clone().unwrap_or_default());
+    (request.action, request.task_group) = (action.as_str().to_owned(), group.unwrap_or_default().to_owned());
     request
 }
 
@@ -62,26 +65,25 @@ async fn change_member(client: &ApiClient, member: &MemberArgs, action: Failover
         resolve::node(client, &member.node).await?;
     }
     ensure!(member.yes || confirm(question)?, "cancelled");
-    let mut request = request(&member.database, action);
+    let mut request = request(member.database.group.as_deref(), action);
     request.node.clone_from(&member.node);
     client.call(endpoint::ChangeFailover(job.clone()), &[], &request).await?;
     Ok(View::line(format!("The member on node {} starts again; floe failover status {job} shows its progress", member.node)))
 }
 
-async fn switchover(client: &ApiClient, database: &DatabaseArgs) -> anyhow::Result<View> {
-    let job = resolve::job(client, &database.job).await?;
+/// Returns the name of the new primary's node.
+pub(super) async fn switch_over(client: &ApiClient, job: &str, group_name: Option<&str>) -> anyhow::Result<String> {
     let primary = |groups: &[ReplicatedGroup]| {
-        let is_asked =
-            |group: &&ReplicatedGroup| !group.volume.is_empty() && database.group.as_ref().is_none_or(|name| *name == group.task_group);
+        let is_asked = |group: &&ReplicatedGroup| !group.volume.is_empty() && group_name.is_none_or(|name| name == group.task_group);
         groups.iter().filter(is_asked).flat_map(|group| &group.members).find(|member| member.role == MemberRole::Primary).cloned()
     };
-    let asked = client.call(endpoint::ChangeFailover(job.clone()), &[], &request(database, FailoverAction::Switchover)).await?.value;
+    let asked = client.call(endpoint::ChangeFailover(job.to_owned()), &[], &request(group_name, FailoverAction::Switchover)).await?.value;
     let (former, started) = (primary(&asked).map(|member| member.index), Instant::now());
     loop {
-        let status = async || client.call(endpoint::JobFailover(job.clone()), &[], &()).await;
+        let status = async || client.call(endpoint::JobFailover(job.to_owned()), &[], &()).await;
         let groups = patiently(status, |error| output::note(&format!("Waiting for the cluster: {error}"))).await?.value;
         if let Some(new) = primary(&groups).filter(|member| Some(member.index) != former) {
-            return Ok(View::line(format!("The primary is now on node {}", new.node_name)));
+            return Ok(new.node_name);
         }
         ensure!(started.elapsed() < SWITCHOVER_TIMEOUT, "the primary has not handed over; floe logs {job} shows what Patroni says");
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -475,7 +475,7 @@ fn is_part_of_pause(events: &[TaskEvent], position: usize) -> bool {
 pub(super) async fn wait_until_stopped(client: &ApiClient, job: &str, progress: &mut Progress) -> anyhow::Result<()> {
     let mut index = 0;
     loop {
-        let response = client.job_allocations(job, index, QUERY_WAIT).await?;
+        let response = patiently(async || client.job_allocations(job, index, QUERY_WAIT).await, |_| {}).await?;
         let running: Vec<String> =
             response.value.iter().filter(|a| !a.client_status.is_terminal()).map(|a| ids::short(a.id.as_str()).to_owned()).collect();
         if running.is_empty() {

@@ -11,6 +11,8 @@ use floe_model::{AllocClientStatus, Nanos, ids::DEFAULT_NAMESPACE};
 
 /// Maximum number of candidates listed in an error.
 const MAX_CANDIDATES: usize = 10;
+/// Longer than a database's lease.
+const ELECTION_WAIT: Nanos = Nanos::from_secs(30);
 /// The length of the IDs that commands print.
 const SHORT_ID_CHARS: usize = 8;
 
@@ -126,6 +128,22 @@ pub(super) async fn newest_alloc(client: &ApiClient, job: &str, task: Option<&st
     let runs = |alloc: &AllocationListStub| super::monitor::is_running(alloc).then(|| is_reachable(alloc));
     let newest = allocs.into_iter().max_by_key(|alloc| (has_task(alloc), runs(alloc), as_primary(alloc), alloc.create_index));
     newest.with_context(|| format!("job {job:?} has no allocation"))
+}
+
+/// Like [`newest_alloc`], but waits for an election among instances with roles. A script would otherwise write to a standby.
+pub(super) async fn serving_alloc(client: &ApiClient, job: &str, task: Option<&str>) -> anyhow::Result<AllocationListStub> {
+    let started = std::time::Instant::now();
+    loop {
+        let alloc = newest_alloc(client, job, task).await?;
+        if !super::monitor::is_running(&alloc) || MemberRole::of(&alloc.checks).is_none_or(|role| role == MemberRole::Primary) {
+            return Ok(alloc);
+        }
+        if started.elapsed() >= ELECTION_WAIT.to_std() {
+            output::warning(&format!("job {job:?} has no primary, so this runs in {}, on node {}", alloc.name, alloc.node_name));
+            return Ok(alloc);
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+    }
 }
 
 /// Resolves a node by full ID, then by name, then by ID prefix.

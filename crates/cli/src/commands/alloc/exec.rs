@@ -40,7 +40,7 @@ pub(crate) async fn exec(client: &ApiClient, args: &AllocExecArgs) -> anyhow::Re
     };
     let alloc = match target {
         Target::Alloc(alloc) => *alloc,
-        Target::Job(job) => resolve::newest_alloc(client, &job, args.task.as_deref()).await?,
+        Target::Job(job) => resolve::serving_alloc(client, &job, args.task.as_deref()).await?,
     };
     let mut query = vec![("command", serde_json::to_string(&args.command)?), ("tty", terminal.to_string())];
     query.extend(args.task.iter().map(|task| ("task", task.clone())));

@@ -88,6 +88,11 @@ pub(super) async fn command(client: &ApiClient, args: &ReplaceNodeArgs) -> anyho
     for mut job in loss.jobs.iter().filter(|job| loss.moves_to(job, &target.name, &misfits)).cloned() {
         output::line(format!("Moving job {:?}; if its file names the node, change it there too", job.id));
         job.constraints.iter_mut().filter(|constraint| is_pin(constraint)).for_each(|pin| pin.r_target.clone_from(&target.name));
+        let inner = job
+            .task_groups
+            .iter_mut()
+            .flat_map(|group| group.tasks.iter_mut().flat_map(|task| &mut task.constraints).chain(&mut group.constraints));
+        inner.filter(|pin| is_pin(pin) && pin.r_target == loss.name).for_each(|pin| pin.r_target.clone_from(&target.name));
         job.node_pool.clone_from(&target.node_pool);
         replace_job(&client.in_namespace(job.namespace.as_str()), job).await?;
     }
@@ -143,7 +148,9 @@ impl Loss {
             |other: &&Job| other.id == job.id || (other.namespace == job.namespace && job.app().is_some() && other.app() == job.app());
         let is_stuck = self.jobs.iter().filter(is_sibling).any(|other| misfits.iter().any(|found| uses(other, found)));
         let follows = |node: &str| node == self.name || self.volumes.iter().any(|found| uses(job, found));
-        !is_stuck && pinned_node(job).is_some_and(|node| node != target && follows(node))
+        !is_stuck
+            && (pinned_node(job).is_some_and(|node| node != target && follows(node))
+                || (self.name != target && names_node(job, &self.name)))
     }
 
     async fn of(client: &ApiClient, dead: &str) -> anyhow::Result<Self> {
@@ -183,7 +190,7 @@ impl Loss {
             let has_volume = volumes.iter().any(|found| found.namespace == job.namespace && found.jobs.contains(&job.id));
             let is_displaced = displaced.iter().any(|alloc| alloc.namespace == job.namespace && alloc.job_id == job.id);
             // A migration would run again if it were changed.
-            if !job.runs_once() && !job.job_type.is_system() && (has_volume || is_displaced || pinned_node(&job) == Some(&name)) {
+            if !job.runs_once() && !job.job_type.is_system() && (has_volume || is_displaced || names_node(&job, &name)) {
                 jobs.push(job);
             }
         }
@@ -252,4 +259,10 @@ async fn await_start(client: &ApiClient, job: &Job, dead: &NodeId) -> anyhow::Re
         ensure!(started.elapsed() < START_TIMEOUT, "the data is restored, but job {:?} does not run: see floe job status", job.id);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether a constraint of the job, a group or a task names the node.
+fn names_node(job: &Job, name: &str) -> bool {
+    let inner = job.task_groups.iter().flat_map(|group| group.tasks.iter().flat_map(|task| &task.constraints).chain(&group.constraints));
+    inner.chain(&job.constraints).any(|pin| is_pin(pin) && pin.r_target == name)
 }

@@ -5,7 +5,7 @@ mod health;
 use super::confirm;
 use crate::{
     args::rollout::{OnError, RestartArgs},
-    commands::{monitor::refresh_failing_checks, resolve},
+    commands::{failover, monitor::refresh_failing_checks, resolve},
     output::{self, REGION},
 };
 use anyhow::{Context, bail, ensure};
@@ -42,6 +42,9 @@ pub(super) async fn command(client: &ApiClient, args: &RestartArgs) -> anyhow::R
     ensure!(id == args.job || args.yes || confirm(&format!("Restart job {id:?}?"))?, "cancelled");
     let (mut batches, mut failures) = (allocs.chunks(size).peekable(), 0);
     while let Some(batch) = batches.next() {
+        if let [only] = batch {
+            hand_over(client, &job, only).await;
+        }
         let failed = restart_batch(client, &job, batch, args).await;
         failures += failed;
         if batches.peek().is_none() {
@@ -65,6 +68,18 @@ pub(super) async fn command(client: &ApiClient, args: &RestartArgs) -> anyhow::R
         );
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Makes a database's primary a standby before it restarts, which pauses writes for less time.
+async fn hand_over(client: &ApiClient, job: &Job, alloc: &AllocationListStub) {
+    if MemberRole::of(&alloc.checks) == Some(MemberRole::Primary)
+        && job.group(&alloc.task_group).is_some_and(|own| own.is_replicated_database())
+    {
+        match failover::switch_over(client, job.id.as_str(), Some(&alloc.task_group)).await {
+            Ok(node) => output::line(format!("The primary is now on node {node}")),
+            Err(error) => output::warning(&format!("the primary restarts without a switchover: {error:#}")),
+        }
+    }
 }
 
 /// What the allocation's newest replacement lacks, if a secret holds it back.
