@@ -7,12 +7,7 @@ use floe_model::{Job, RECOVERY_SINCE, TaskGroup, data_volume::DataVolume};
 pub(crate) fn check(job: &Job, cluster: &Cluster<'_>) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     for group in &job.task_groups {
-        if group.failover.as_ref().is_some_and(|block| !block.slots.is_empty()) && cluster.state.cluster_version() < RECOVERY_SINCE {
-            return Err(format!(
-                "group {:?} declares a slot, which needs a finalized upgrade; see floe operator upgrade status",
-                group.name
-            ));
-        }
+        check_slots(group, cluster.state.cluster_version())?;
         let stored = cluster.stored(job).and_then(|stored| Some((stored, stored.group(&group.name)?)));
         if let Some((stored, old)) = stored.filter(|(_, old)| old.is_replicated_database() && !group.is_replicated_database()) {
             check_way_back(stored, old, group)?;
@@ -50,5 +45,25 @@ fn check_way_back(stored: &Job, old: &TaskGroup, new: &TaskGroup) -> Result<(), 
         }
         (false, 2..) => Err(format!("without failover, the members of group {:?} would be separate databases; set count = 1", new.name)),
         (false, _) => Ok(()),
+    }
+}
+
+/// A server of 0.5.0 would drop the declaration, and its Patroni then the slot.
+fn check_slots(group: &TaskGroup, cluster_version: u32) -> Result<(), String> {
+    if group.failover.as_ref().is_some_and(|block| !block.slots.is_empty()) && cluster_version < RECOVERY_SINCE {
+        return Err(format!("group {:?} declares a slot, which needs a finalized upgrade; see floe operator upgrade status", group.name));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_slot_needs_cluster_version_18() {
+        let group = floe_model::wire::from_value(serde_json::json!({ "Failover": { "Slots": [{ "Name": "feed" }] } })).unwrap().value;
+        assert_eq!([RECOVERY_SINCE - 1, RECOVERY_SINCE].map(|version| check_slots(&group, version).is_ok()), [false, true]);
     }
 }

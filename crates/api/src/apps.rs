@@ -32,6 +32,9 @@ wire! {
         "SharedVolumes" shared_volumes: Vec<String>,
         /// Those of both lists that have backups, which stay.
         "SavedVolumes" saved_volumes: Vec<String>,
+        /// Those that have archives, which stay too.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        "ArchivedVolumes" archived_volumes: Vec<String>,
         /// The paths of the variables that the caller may list.
         "Variables" variables: Vec<String>,
     }
@@ -117,8 +120,8 @@ wire! {
 }
 
 impl AppJob {
-    /// Whether the job should have instances, and has none that works.
+    /// Whether the job should have instances, and has none that works, or is a database that cannot commit.
     pub fn is_down(&self) -> bool {
-        self.up == 0 && self.wanted > 0
+        self.wanted > 0 && (self.up == 0 || self.verdict.health == floe_model::health::Health::Down)
     }
 }

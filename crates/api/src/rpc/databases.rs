@@ -64,6 +64,8 @@ pub enum DatabaseRequest {
     Upstream,
     /// Asks for a new copy, because the member reaches this primary, and still gets none of its log.
     CopyAgain(u32),
+    /// Says whether a standby finds its generation in the store, if that is a directory.
+    SeesArchive(bool),
 }
 
 /// The longest time for which a server holds a request back.

@@ -5,11 +5,13 @@ mod founding;
 mod handover;
 mod orders;
 pub mod patroni;
+mod shared_store;
 mod status;
 mod upstream;
 
 pub use handover::{has_spent_request, replaceable, request_switchover};
 pub use orders::{must_restart, order};
+pub use shared_store::{nodes_without_archive, record_sight};
 pub use status::{cannot_commit, groups_of, pending_settings};
 pub use upstream::upstream;
 

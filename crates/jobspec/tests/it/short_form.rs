@@ -62,6 +62,7 @@ fn a_mistake_is_named_by_its_key_and_line() {
         ("postgres = \"17\";", "app.postgres: expected a number from 13"),
         ("postgres.count = 3;", "app.postgres: version is missing"),
         ("postgres = { version = 17; count = 3; };", "app.postgres.count: this needs Patroni"),
+        ("postgres = { version = 17; slots.a = \"pgoutput\"; };", "app.postgres.slots: a single instance keeps every slot"),
         ("postgres = { version = 17; count = 2; };", "app.postgres.count: expected 1, or 3 to 7"),
         ("postgres = { version = 17; archive = true; };", "app.postgres.archive: this needs pgBackRest"),
         ("postgres = { version = 17; upgrade_from = 17; };", "app.postgres.upgrade_from: it is not below"),

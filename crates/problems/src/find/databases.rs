@@ -5,7 +5,7 @@ use crate::{
     finding::Object,
     text::{job_command, time},
 };
-use floe_control::databases::groups_of;
+use floe_control::databases::{groups_of, nodes_without_archive};
 use floe_model::{Job, Nanos, TaskGroup, Timestamp, ids::short, managed_database::ArchiveStatus, problem::Severity, role::MemberRole};
 use floe_state::{State, databases::DatabaseRow};
 
@@ -38,7 +38,12 @@ pub(super) fn check(state: &State, now: Timestamp) -> Vec<Finding> {
     let findings = |row: &DatabaseRow| {
         let job = state.job(&row.key.job).filter(|job| !job.stop && job.group(&row.key.group).is_some_and(TaskGroup::has_archive))?;
         let archive = row.archive.clone().unwrap_or_default();
-        Some([stalled_archive(state, job, row, &archive, now), shared_archive(job, &archive), damaged_archive(job, &archive)])
+        Some([
+            stalled_archive(state, job, row, &archive, now),
+            shared_archive(job, &archive),
+            split_archive(state, job, row),
+            damaged_archive(job, &archive),
+        ])
     };
     state.databases().filter_map(|row| findings(row)).flatten().flatten().collect()
 }
@@ -58,6 +63,16 @@ fn shared_archive(job: &Job, archive: &ArchiveStatus) -> Option<Finding> {
         ),
     };
     Some(Finding::new(Object::job(job), Kind::ArchiveShared, Severity::Warning, &summary).grace(HANDOVER_GRACE).cause(cause))
+}
+
+fn split_archive(state: &State, job: &Job, row: &DatabaseRow) -> Option<Finding> {
+    let nodes = nodes_without_archive(state, row);
+    let summary = format!("The members of job {:?} do not share the directory of its archive", job.id);
+    let finding = Finding::new(Object::job(job), Kind::ArchiveSplit, Severity::Warning, &summary)
+        .grace(STANDBY_GRACE)
+        .cause(format!("These nodes do not have what the primary has archived: {}.", nodes.join(", ")))
+        .cause("Mount one share at backup.archive.repository on all nodes, or use an S3 or SFTP store.");
+    (!nodes.is_empty()).then_some(finding)
 }
 
 fn damaged_archive(job: &Job, archive: &ArchiveStatus) -> Option<Finding> {

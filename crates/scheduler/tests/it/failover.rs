@@ -5,14 +5,19 @@ use crate::{
     rollouts::{set_drain, tick, with_group_fields},
     support::{World, with_new_env},
 };
-use floe_control::databases;
+use floe_control::{
+    databases,
+    volumes::restore::source::{self, Goal, Occasion},
+};
 use floe_model::{
     AllocClientStatus, Allocation, Job, Nanos, RECOVERY_SINCE, TaskState,
     alloc::{AllocDeploymentStatus, TaskPhase},
-    failover::FAILOVER_ATTRIBUTE,
+    failover::{ARCHIVE_ATTRIBUTE, ARCHIVE_HISTORY_ATTRIBUTE, FAILOVER_ATTRIBUTE},
     managed_database::{ArchiveStatus, DataState, MemberOrder, MemberReport, StoreWrite, Upstream, VOTES_PREFIX, member_name},
     role::{CheckRole, MemberRole},
     service::{CheckState, CheckStatus},
+    volume_backup::SavedVolume,
+    volume_operation::{DataOperation, VolumeRef},
 };
 use floe_state::{
     Command,
@@ -316,4 +321,21 @@ fn votes_and_the_findings_of_an_archive_need_cluster_version_18() {
     assert_eq!(Command::from(DatabaseChange::Depose(Default::default(), 1)).since(), RECOVERY_SINCE);
     let reached = Advance { reached: Some(Default::default()), ..Advance::default() };
     assert_eq!(Command::VolumeData(Box::new(DataChange::Advance(reached))).since(), RECOVERY_SINCE);
+}
+
+#[test]
+fn a_restore_compares_the_archive_with_the_dump_only_in_cluster_version_18() {
+    for (version, compares) in [(RECOVERY_SINCE - 1, false), (RECOVERY_SINCE, true)] {
+        let (mut w, mut node) = (World::at(version, 0), capable(1));
+        node.attributes.extend([ARCHIVE_ATTRIBUTE, ARCHIVE_HISTORY_ATTRIBUTE].map(|name| (name.to_owned(), "true".to_owned())));
+        let volume = VolumeRef { name: "db".to_owned(), node_id: node.id.clone(), ..VolumeRef::default() };
+        w.add_node(node);
+        let dump = SavedVolume { id: "ab".to_owned(), time: w.now, ..source::stand_in(&w.state, &volume) };
+        let chosen = source::choose(&w.state, Goal::Newest, &dump, &Occasion { cluster: "c".to_owned(), now: w.now }).unwrap();
+        let snapshot_id = chosen.planned_as(&dump).id;
+        let mut operation = DataOperation { volume, snapshot_id, scratch: Some(Default::default()), ..DataOperation::default() };
+        chosen.apply(&w.state, &mut operation).unwrap();
+        let point = operation.archive.unwrap();
+        assert_eq!([point.history.is_some(), point.backup_time == Some(dump.time), operation.snapshot_id == dump.id], [compares; 3]);
+    }
 }

@@ -55,6 +55,11 @@ pub(super) async fn handle(Shared(ctx): Shared<RpcCtx>, Extension(caller): Exten
             DatabaseReply::History(databases::history(&ctx.server.view(), &job.namespace, volume, &occasion(&ctx.server).cluster))
         }
         DatabaseRequest::Upstream => DatabaseReply::Upstream(member.upstream(&ctx.server.view())),
+        DatabaseRequest::SeesArchive(sees) => {
+            let write = ctx.server.view().database(&member.key).and_then(|row| databases::record_sight(row, &alloc, sees));
+            let change = write.map(|write| member.change(DatabaseChange::Write(id, generation, write)));
+            DatabaseReply::Outcome(futures::future::OptionFuture::from(change).await.unwrap_or(Ok(StoreOutcome::Done))?)
+        }
         DatabaseRequest::CopyAgain(primary) => DatabaseReply::Flag(member.copy_again(primary).await?),
         DatabaseRequest::Archived(mut status) if body.len() <= MAX_STATUS_BYTES => {
             if ctx.server.view().cluster_version() < floe_model::RECOVERY_SINCE {

@@ -64,6 +64,10 @@ pub(in crate::commands) fn remains(client: &ApiClient, contents: &AppContents, d
     let saved = contents.saved_volumes.join(", ");
     let term = if do_backups_expire { "until they are a week old" } else { "until you run restic forget" };
     let flag = client.namespace().map(|name| format!(" -namespace {name}")).unwrap_or_default();
+    let namespace = client.namespace().unwrap_or(floe_model::ids::DEFAULT_NAMESPACE);
+    let kept_archive =
+        |name| View::line(format!("Kept the archive of {name}, until you delete {namespace}/{name} in the store of archives"));
     listing("Kept the volumes of nodes and of other jobs", names(&contents.shared_volumes))
         .then(View::line(format!("Kept the backups of {saved}, {term}: see floe volume backups{flag}")).when(!saved.is_empty()))
+        .then(contents.archived_volumes.iter().map(kept_archive).collect::<View>())
 }

@@ -130,6 +130,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_member_with_the_key_takes_no_traffic_while_its_server_is_a_standby() {
+        let statuses =
+            [r#"{"state": "running", "role": "replica"}"#, r#"{"state": "running", "role": "primary"}"#, r#"{"state": "unknown"}"#];
+        assert_eq!(statuses.map(is_being_promoted), [true, false, false]);
+    }
+
+    #[test]
     fn redirects_are_followed_on_the_same_server() {
         let header = [("Host".to_owned(), vec!["shop.test".to_owned()])].into();
         let check = ServiceCheck { method: "POST".into(), path: "a/b".into(), body: "x".into(), header, ..ServiceCheck::default() };

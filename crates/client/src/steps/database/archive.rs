@@ -124,6 +124,7 @@ impl Archivist<'_> {
         configure(self.member).await?;
         let output = self.run(&["survey"]).await?;
         if line(&output, "floe-info ").is_none() {
+            self.look_for_generation().await;
             return Ok(Checked::Standby);
         }
         let catalog = self.read_catalog(&output).await?;
@@ -155,6 +156,19 @@ impl Archivist<'_> {
         let work = backup.or_else(expired).filter(|_| !is_locked);
         self.proof = Some(proof);
         Ok(Checked::Primary(work))
+    }
+
+    /// Tells the servers whether this node's directory has what the primary writes.
+    async fn look_for_generation(&self) {
+        let (store, alloc, generation) = (self.member.store.borrow().clone(), self.member.alloc(), self.servers.generation().to_owned());
+        let look = move |_: &super::member::Files| {
+            let directory = store.map(|store| store.directory(&alloc.namespace, &alloc.database().unwrap_or_default().volume));
+            Ok(directory.transpose()?.flatten().is_none_or(|directory| directory.join("backup").join(generation).exists()))
+        };
+        let sees = self.member.with_files(look).await.unwrap_or(false);
+        if let Err(error) = self.servers.call(DatabaseRequest::SeesArchive(sees), RESPONSE_TIMEOUT).await {
+            tracing::debug!(error, "failed to report whether a standby has the archive");
+        }
     }
 
     /// Brings the lists of segments up to date.

@@ -21,7 +21,6 @@ use crate::{
     host::Host,
     task::error::LaunchError,
 };
-use floe_model::scratch::ScratchSetup;
 use floe_model::{Allocation, disconnect::group_of};
 use floe_node::link::Link;
 use floe_runtime::TaskSpec;
@@ -80,7 +79,7 @@ impl Step for Database {
     fn prepare_task<'a>(&'a self, launch: &'a mut Launch) -> TaskHook<'a> {
         Box::pin(async move {
             let (store, task) = (self.store.borrow().clone(), launch.draft.task.name.clone());
-            if let Some(point) = ScratchSetup::of(&launch.alloc).filter(|setup| setup.task == task).and_then(|setup| setup.archive) {
+            if let Some(point) = recovery::point_of(launch) {
                 recovery::prepare(launch, store, point).await?;
             } else if is_database(launch) {
                 if let Some(warning) = member::prepare(launch, store).await? {
@@ -93,7 +92,9 @@ impl Step for Database {
     }
 
     fn restore_task<'a>(&'a self, launch: &'a mut Launch) -> Hook<'a> {
-        if is_database(launch) {
+        if let Some(point) = recovery::point_of(launch) {
+            recovery::attend(launch, point);
+        } else if is_database(launch) {
             self.attend(launch);
         }
         Box::pin(async {})

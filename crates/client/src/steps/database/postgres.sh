@@ -259,6 +259,6 @@ standstill() {
   title=$(grep -ahos '^postgres: db: startup [a-z ]*[0-9A-F]\{24\}' /proc/[0-9]*/cmdline | sed 's/.* .\{8\}//' | sort) || true
   [ "$own$title" != 0/0 ] || return 0
   run_psql "$primary dbname=template1" --command "SELECT 'floe-stands $own $title' WHERE pg_current_wal_lsn() <> '$own'
-    AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = '$3' AND state = 'streaming')"
+    AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = '$3' AND state IN ('catchup', 'streaming'))"
 }
 

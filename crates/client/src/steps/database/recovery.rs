@@ -5,7 +5,7 @@ use super::{
     member::{ArchiveUse, DEFAULT_KEEP, Files, data_directory, mount, wrap},
 };
 use crate::{archive_store::ArchiveStore, steps::Launch, task::error::LaunchError};
-use floe_model::{Nanos, Timestamp, managed_database::ArchivePoint};
+use floe_model::{Nanos, Timestamp, managed_database::ArchivePoint, scratch::ScratchSetup};
 use floe_runtime::TaskSpec;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Makes a scratch task recover an archive.
 pub(super) async fn prepare(launch: &mut Launch, store: Option<ArchiveStore>, point: ArchivePoint) -> Result<(), LaunchError> {
-    launch.background.push(Box::pin(answer(Files::of(&launch.draft.spec), point.clone())));
+    attend(launch, point.clone());
     let prepare = move |spec: &mut TaskSpec| {
         data_directory(spec)?;
         let (namespace, volume, files) = (&point.namespace, point.volume.as_str(), Files::of(spec));
@@ -31,6 +31,16 @@ pub(super) async fn prepare(launch: &mut Launch, store: Option<ArchiveStore>, po
         Ok(())
     };
     launch.update_spec(prepare).await
+}
+
+/// Starts or resumes the agent's part.
+pub(super) fn attend(launch: &mut Launch, point: ArchivePoint) {
+    launch.background.push(Box::pin(answer(Files::of(&launch.draft.spec), point)));
+}
+
+/// What the task recovers, if it is the scratch task of an archive.
+pub(super) fn point_of(launch: &Launch) -> Option<ArchivePoint> {
+    ScratchSetup::of(&launch.alloc).filter(|setup| setup.task == launch.draft.task.name)?.archive
 }
 
 /// Answers each listing. A time in the last minute may need several, until the primary has marked it.

@@ -16,7 +16,9 @@ use tokio::{
 };
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
-/// A call may go to the server that has just died.
+/// A server of 0.5.0 refuses the question, and each refusal makes the node try another server.
+const UNANSWERED_INTERVAL: Duration = Duration::from_secs(30);
+/// While the primary is silent, a call may go to the server that has died with it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// A link that drops for three seconds fails seven probes, and two more if an address must be resolved again. Probes are counted, because
@@ -28,7 +30,7 @@ const VOTE_INTERVAL: Duration = Duration::from_millis(250);
 const FENCE_LIMIT: Duration = Duration::from_secs(25);
 const EXAMINATION_INTERVAL: Duration = Duration::from_secs(10);
 /// PostgreSQL connects again every five seconds, and Patroni repairs a slot or rewinds within a few.
-const STUCK_EXAMINATIONS: u32 = 4;
+const STUCK_EXAMINATIONS: u32 = 5;
 
 /// Runs until the future is dropped.
 pub(super) async fn attend(member: &Member, servers: &Servers) {
@@ -36,18 +38,20 @@ pub(super) async fn attend(member: &Member, servers: &Servers) {
     drop(receiver(member).await.map(Fence));
     let upstream = watch::Sender::new(None);
     let follow = async {
+        let mut interval = UNANSWERED_INTERVAL;
         loop {
-            if let Ok(found) = ask(servers).await {
+            if let Ok(found) = ask(servers, RESPONSE_TIMEOUT).await {
                 upstream.send_replace(found);
+                interval = ASK_INTERVAL;
             }
-            sleep(floe_os::until_tick(ASK_INTERVAL)).await;
+            sleep(floe_os::until_tick(interval)).await;
         }
     };
     tokio::join!(follow, watch_primary(member, servers, upstream.subscribe()), repair(member, servers, upstream.subscribe()));
 }
 
-async fn ask(servers: &Servers) -> Result<Option<Upstream>, ()> {
-    match servers.call(DatabaseRequest::Upstream, ASK_TIMEOUT).await {
+async fn ask(servers: &Servers, timeout: Duration) -> Result<Option<Upstream>, ()> {
+    match servers.call(DatabaseRequest::Upstream, timeout).await {
         Ok(DatabaseReply::Upstream(found)) => Ok(found),
         other => {
             tracing::debug!(error = other.err(), "failed to ask for a database's primary");
@@ -77,7 +81,7 @@ async fn watch_primary(member: &Member, servers: &Servers, upstream: watch::Rece
             failures += 1;
         }
         if failures >= SILENT_PROBES
-            && let Ok(Some(current)) = ask(servers).await
+            && let Ok(Some(current)) = ask(servers, ASK_TIMEOUT).await
             && current.is_overdue
             && heard == Some((current.host.clone(), current.api_port))
             && let Some(fence) = receiver(member).await.and_then(Fence::raise)
@@ -99,7 +103,7 @@ async fn vote(member: &Member, servers: &Servers, primary: &Upstream, fence: Fen
         let mut has_voted = false;
         loop {
             has_voted = has_voted || servers.call(request.clone(), ASK_TIMEOUT).await.is_ok();
-            if matches!(ask(servers).await, Ok(Some(now)) if now.index == primary.index && now.renewed > primary.renewed) {
+            if matches!(ask(servers, ASK_TIMEOUT).await, Ok(Some(now)) if now.index == primary.index && now.renewed > primary.renewed) {
                 return;
             }
             sleep(VOTE_INTERVAL).await;
@@ -169,6 +173,12 @@ async fn repair(member: &Member, servers: &Servers, upstream: watch::Receiver<Op
         let now = Some((primary.index, position.to_owned()));
         count = if now == stand && found.elapsed() < 4 * EXAMINATION_INTERVAL { count + 1 } else { 1 };
         (stand, found) = (now, Instant::now());
+        // After a fault of the network, a receiver may wait a minute before it sends its next packet. Its successor connects at once.
+        if count == 2
+            && let Some(Err(error)) = receiver(member).await.map(|pid| kill(pid, Signal::SIGTERM))
+        {
+            tracing::debug!(%error, "a standby's receiver has ended by itself");
+        }
         if count >= STUCK_EXAMINATIONS {
             if count == STUCK_EXAMINATIONS {
                 member.say("This standby cannot catch up with the primary's log, and asks for a new copy".to_owned()).await;

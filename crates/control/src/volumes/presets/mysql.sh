@@ -408,6 +408,7 @@ load() {
   dd bs=1 count=8192 of="$work/head" 2>/dev/null
   case $(od -An -N4 -tx1 "$work/head") in
     ' 1f 8b'* | ' 28 b5 2f fd' | ' fd 37 7a'* | ' 42 5a 68'* | ' 50 4b'*) fail "the file is compressed, as by gzip: unpack it first" ;;
+    ' ff fe'* | ' fe ff'*) fail "the file is in UTF-16, as PowerShell's > saves it: dump again with --result-file, or convert it with iconv" ;;
   esac
   ! has file || grep -aqE '^-- (MySQL|MariaDB) dump ' "$work/head" ||
     fail "the file does not begin like the output of mysqldump or mariadb-dump: make it with one of those, and with its comments"

@@ -40,13 +40,16 @@ fn is_stage(ctx: &Ctx) -> Result<bool, Failure> {
 }
 
 pub(in crate::http) async fn contents(ctx: &Ctx, name: String) -> Result<Reply, Failure> {
-    let (_, contents) = select(ctx, &ctx.current_state().await?, &name)?;
+    let state = ctx.current_state().await?;
+    let (_, contents) = select(ctx, &state, &name)?;
     let name_of = |known: &KnownVolume| known.volume.name.clone();
     let has_backup = |known: &&KnownVolume| known.status.as_ref().is_some_and(|status| status.last_backup.is_some());
     let mut listed = AppContents::default();
     listed.volumes = contents.volumes.iter().map(name_of).collect();
     listed.shared_volumes = contents.shared.iter().map(name_of).collect();
     listed.saved_volumes = contents.volumes.iter().chain(&contents.shared).filter(has_backup).map(name_of).collect();
+    let archived = contents.volumes.iter().chain(&contents.shared).filter(|known| state.has_archive(&known.volume));
+    listed.archived_volumes = Vec::from_iter(archived.map(name_of).collect::<std::collections::BTreeSet<_>>());
     (listed.jobs, listed.variables) = (contents.jobs.into_iter().collect(), contents.variables);
     Reply::plain(&listed)
 }

@@ -74,6 +74,8 @@ fn job_status(state: &State, job: &Job, now: Timestamp) -> AppJob {
     status.up = instances.up;
     // A system job wants the instances that are up, and at least one.
     status.wanted = if job.job_type.is_system() { instances.up.max(instances.wanted.min(1)) } else { instances.wanted };
+    let wants_none = instances.wanted == 0;
+    status.verdict = instances;
     let health = if job.stop {
         "stopped"
     } else if job.job_type.is_batch() {
@@ -82,13 +84,12 @@ fn job_status(state: &State, job: &Job, now: Timestamp) -> AppJob {
         "down"
     } else if status.up < status.wanted {
         "degraded"
-    } else if instances.wanted == 0 {
+    } else if wants_none {
         "stopped"
     } else {
         "healthy"
     };
     health.clone_into(&mut status.health);
-    status.verdict = instances;
     status
 }
 

@@ -36,14 +36,20 @@ pub(super) fn lost(state: &State, backups: &[SavedVolume]) -> Vec<LostVolume> {
         }
     }
     present.iter().for_each(|volume| drop(volumes.remove(&place(volume))));
-    // Each member of a database that an upgrade has replaced has a record of the same dump.
-    let is_claimed =
-        |volume: &VolumeRef| state.volume_claims().any(|claim| !claim.released && state.claimed_volume(claim).key() == volume.key());
-    let mut planned = BTreeSet::new();
-    volumes
-        .into_values()
-        .filter(|lost| planned.insert(lost.snapshot_id.clone()) || lost.snapshot_id.is_empty() || is_claimed(&lost.volume))
-        .collect()
+    volumes.into_values().filter(|lost| !is_former_standby(state, lost, backups)).collect()
+}
+
+/// Whether the volume is a copy of a replicated database that an upgrade has replaced. Each copy records the dump of the last primary, whose
+/// own volume is restored.
+fn is_former_standby(state: &State, lost: &LostVolume, backups: &[SavedVolume]) -> bool {
+    let key = lost.volume.key();
+    let is_claimed = || state.volume_claims().any(|claim| !claim.released && state.claimed_volume(claim).key() == key);
+    let maker = backups
+        .iter()
+        .find(|backup| backup.id == lost.snapshot_id)
+        .map(|backup| VolumeKey { node: backup.labels.node_id.as_str().into(), ..key.clone() });
+    let has_stayed = |maker: VolumeKey| maker != key && state.volume_status(&maker).is_some() && state.volume_hold(&maker).is_none();
+    maker.is_some_and(has_stayed) && !is_claimed() && !state.volume_status(&key).is_some_and(|status| status.took_over)
 }
 
 fn describe(state: &State, volume: VolumeRef, backups: &[SavedVolume]) -> LostVolume {

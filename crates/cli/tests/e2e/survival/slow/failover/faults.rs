@@ -84,13 +84,12 @@ fn cause(shop: &Shop<'_>, fault: Fault, victim: usize, at_least: Duration) {
             thread::scope(|scope| (0..3).for_each(|index| drop(scope.spawn(move || machines.boot(index)))));
         }
         Fault::FrozenPatroni => {
-            let members = shop.status(victim).unwrap()["Members"].as_array().unwrap().clone();
-            let alloc = text(&members.iter().find(|member| member["NodeName"] == name).unwrap()["AllocID"]).to_owned();
-            let signal = |signal| operate(shop, others[0], &format!("floe alloc signal -namespace shop -s {signal} {alloc}"));
-            signal("SIGSTOP");
+            // The task's first process is its init.
+            let init = machine.agent.task_pid(&shop.member_on(victim), "db");
+            shop.sh(&format!("pkill -STOP -P {init} -x patroni")).ok();
             thread::sleep(OUTAGE);
             last();
-            signal("SIGCONT");
+            shop.sh(&format!("pkill -CONT -P {init} -x patroni")).ok();
         }
         Fault::HungDisk => {
             machine.disk.as_ref().unwrap().hang();
@@ -190,7 +189,7 @@ fn rare_faults_lose_no_row() {
 fn planned_work_and_the_loss_of_floe_lose_no_row() {
     on_machines(&[], |shop| {
         shop.open();
-        shop.sh("floe operator snapshot save first.snap").ok();
+        operate(shop, 0, "floe operator snapshot save first.snap");
         for (fault, offset, at_least) in [
             (Fault::Switchover, 0, Duration::ZERO),
             // The first one leaves its key behind.
@@ -250,7 +249,7 @@ fn random_faults_lose_no_row() {
     let mut below = move |limit: usize| usize::try_from(draws.next().unwrap()).unwrap() % limit;
     on_machines(&[0, 1, 2], move |shop| {
         shop.open();
-        shop.sh("floe operator snapshot save first.snap").ok();
+        operate(shop, 0, "floe operator snapshot save first.snap");
         for _ in 0..10 {
             let (fault, offset) = (KINDS[below(KINDS.len())], [0, 0, 1, 2][below(4)]);
             measure(shop, fault, offset, below(2) == 0, Duration::from_secs(below(25) as u64));

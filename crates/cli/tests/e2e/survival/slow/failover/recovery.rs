@@ -107,7 +107,13 @@ fn a_rehearsal_only_reads_the_store_and_production_never_restores_its_data() {
 fn a_lost_database_gets_its_dump_or_its_archive_whichever_is_newer() {
     on_machines(&[], |shop| {
         open(shop);
+        shop.declare(&format!(r#"{ARCHIVED} constraint = {{ attribute = "\${{node.unique.name}}"; value = "n3"; }};"#), "patroni17", "db");
+        shop.sh("floe deploy").ok();
         shop.sh("floe volume restore -yes -at '' db").fails(1, &["-at \"\""]);
+        for (convert, cause) in [("sed 's/$/\\r/'", "CRLF"), ("iconv -t UTF-16", "UTF-16")] {
+            shop.sh(&format!("floe exec -job db pg_dump -U shop </dev/null | {convert} | floe volume restore -yes -file - db"))
+                .fails(1, &[cause]);
+        }
         shop.sh("floe deploy -stage past -from shop -at ''").fails(1, &["-at \"\""]);
         set_writable(shop, false);
         insert(shop, "dumped");
@@ -216,7 +222,7 @@ fn a_base_backup_with_a_damaged_page_is_a_problem_and_can_be_restored() {
         let index = shop.sql("", "SELECT pg_relation_filepath('t_pkey')").trim().to_owned();
         shop.sh("floe job stop db").ok();
         let damage = format!("pg_checksums --enable && printf x | dd of=$PGDATA/{index} bs=1 seek=12000 conv=notrunc");
-        shop.sh(&format!("floe console -job db -- sh -c '{damage}' </dev/null")).ok();
+        shop.sh(&format!("floe console db -- sh -c '{damage}' </dev/null")).ok();
         shop.declare(ARCHIVED, "patroni17", "db");
         shop.sh("floe deploy").ok();
         let problems = || Some(shop.sh("sleep 1; floe problems -json || true").ok()).filter(|open| open.contains("archive-damaged"));

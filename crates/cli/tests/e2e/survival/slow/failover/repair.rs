@@ -11,12 +11,20 @@ fn deploy_with_settings(shop: &Shop<'_>, group: &str, settings: &[&str]) -> Stri
         .ok()
 }
 
+/// Runs `test` or `touch` on a file in the data directory of a machine's member, which a new copy would not have. Returns whether it succeeds.
+fn on_own_file(shop: &Shop<'_>, machine: usize, program: &str) -> bool {
+    let alloc = shop.member_on(machine);
+    let line = format!("floe exec {alloc} su postgres -c '{program} /var/lib/postgresql/data/own; echo $?' </dev/null");
+    eventually(&line, || Some(shop.sh(&line)).filter(|outcome| outcome.code == Some(0))).ok() == "0\n"
+}
+
 #[test]
 fn a_standby_whose_log_is_gone_is_copied_again() {
     on_machines(&[], |shop| {
         deploy_with_settings(shop, REPLICATED, &["max_slot_wal_keep_size=32MB", "wal_keep_size=16MB"]);
         shop.start_writers();
         let away = (shop.settle() + 1) % 3;
+        assert!(on_own_file(shop, away, "touch"));
         shop.machines.power_off(away, &[]);
         for _ in 0..8 {
             shop.sql("", "SELECT txid_current(), pg_switch_wal()");
@@ -28,7 +36,7 @@ fn a_standby_whose_log_is_gone_is_copied_again() {
         shop.machines.boot(away);
         thread::sleep(Duration::from_secs(30));
         shop.settle();
-        assert_contains(&shop.sh("floe job allocs -json db | grep -o 'asks for a new copy'").ok(), &["new copy"]);
+        assert!(on_own_file(shop, away, "test ! -e"));
         shop.verify();
     });
 }
@@ -38,6 +46,8 @@ fn a_database_that_cannot_commit_is_down_and_its_standbys_keep_their_data() {
     on_machines(&[], |shop| {
         shop.open();
         let primary = shop.await_members();
+        let standbys = [(primary + 1) % 3, (primary + 2) % 3];
+        assert!(standbys.iter().all(|standby| on_own_file(shop, *standby, "touch")));
         let port = shop.sh_on(primary, "floe exec -job db printenv NOMAD_HOST_PORT_db </dev/null").ok();
         let chain = "add chain inet wrong early { type filter hook prerouting priority -200; }";
         shop.sh_on(primary, &format!("nft 'add table inet wrong; {chain}; add rule inet wrong early tcp dport {} drop'", port.trim())).ok();
@@ -48,7 +58,7 @@ fn a_database_that_cannot_commit_is_down_and_its_standbys_keep_their_data() {
         thread::sleep(Duration::from_secs(60));
         shop.sh_on(primary, "nft delete table inet wrong").ok();
         assert_eq!(shop.settle(), primary);
-        shop.sh("floe job allocs -json db | grep 'new copy'").fails(1, &[]);
+        assert!(standbys.iter().all(|standby| on_own_file(shop, *standby, "test -e")));
         shop.verify();
     });
 }
@@ -72,5 +82,24 @@ fn a_declared_slot_follows_the_primary_and_a_deploy_names_the_settings_that_wait
         assert_contains(&shop.sh("floe failover status db").ok(), &["waiting for a restart: max_connections"]);
         shop.sh("floe exec -job db patronictl -c /dev/shm/floe-postgres/patroni.yml restart db --role primary --force </dev/null").ok();
         assert_eq!(shop.sql("", "SHOW max_connections"), "150\n");
+    });
+}
+
+#[test]
+fn a_restart_hands_over_and_a_directory_that_one_node_does_not_share_is_a_problem() {
+    on_machines(&[], |shop| {
+        shop.open();
+        assert_contains(&shop.sh("floe job restart -yes db 2>&1").ok(), &["The primary is now on node"]);
+        let standby = &shop.machines.all[(shop.settle() + 1) % 3].agent;
+        shop.verify();
+        shop.await_archive(0.0);
+        let is_split = || shop.sh("sleep 1; floe problems -json || true").ok().contains("archive-split");
+        eventually("all nodes have the archive", || (!is_split()).then_some(()));
+        let own = shop.world.dir().join("own");
+        std::fs::create_dir(&own).unwrap();
+        standby.reconfigure(|c| c["backup"]["archive"]["repository"] = serde_json::json!(own));
+        assert!(standby.terminate().success());
+        standby.start();
+        eventually("the directory is a problem", || is_split().then_some(()));
     });
 }

@@ -130,6 +130,12 @@ impl Shop<'_> {
         Some(self.machines.all[index].agent.api().try_get("/v1/failover/db?namespace=shop")?.get(0)?.clone())
     }
 
+    /// The allocation of the member on a machine.
+    pub(super) fn member_on(&self, index: usize) -> String {
+        let (status, name) = (eventually("the status", || self.status(index)), self.machines.all[index].agent.name());
+        text(&status["Members"].as_array().unwrap().iter().find(|member| member["NodeName"] == name).unwrap()["AllocID"]).to_owned()
+    }
+
     /// Waits for a primary, two standbys, and writes from all machines. Returns the primary's machine.
     pub(super) fn settle(&self) -> usize {
         let primary = self.await_members();

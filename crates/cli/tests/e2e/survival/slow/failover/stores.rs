@@ -96,5 +96,6 @@ fn an_archive_on_sftp_stays_at_the_absolute_path_of_the_last_release() {
         shop.declare(super::shop::ARCHIVED, "patroni17", "db");
         shop.sh("floe deploy").ok();
         shop.await_archive(0.0);
+        assert!(shop.sh("floe app remove -delete-data -yes shop").ok().contains("until you delete shop/db in the store"));
     });
 }
