@@ -43,13 +43,14 @@ pub(super) fn lost(state: &State, backups: &[SavedVolume]) -> Vec<LostVolume> {
 /// own volume is restored.
 fn is_former_standby(state: &State, lost: &LostVolume, backups: &[SavedVolume]) -> bool {
     let key = lost.volume.key();
-    let is_claimed = || state.volume_claims().any(|claim| !claim.released && state.claimed_volume(claim).key() == key);
     let maker = backups
         .iter()
         .find(|backup| backup.id == lost.snapshot_id)
         .map(|backup| VolumeKey { node: backup.labels.node_id.as_str().into(), ..key.clone() });
     let has_stayed = |maker: VolumeKey| maker != key && state.volume_status(&maker).is_some() && state.volume_hold(&maker).is_none();
-    maker.is_some_and(has_stayed) && !is_claimed() && !state.volume_status(&key).is_some_and(|status| status.took_over)
+    maker.is_some_and(has_stayed)
+        && state.database_on(&lost.volume).is_none()
+        && !state.volume_status(&key).is_some_and(|status| status.took_over)
 }
 
 fn describe(state: &State, volume: VolumeRef, backups: &[SavedVolume]) -> LostVolume {
