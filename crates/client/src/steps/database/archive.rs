@@ -143,7 +143,7 @@ impl Archivist<'_> {
         let output = self.run(&["prove", earlier.as_ref().map_or("", |proof| &proof.snapshot)]).await?;
         let proof = Proof::parse(&output, earlier.as_ref()).ok_or("the server has not said how far its log reaches")?;
         self.list(&catalog, earlier.as_ref(), &proof, now).await?;
-        let is_whole = self.mend(stanza, &proof).await?;
+        let is_whole = self.push_missing(stanza, &proof).await?;
         self.describe(&catalog, &proof, is_whole).await?;
         let (backups, is_locked) = stanza.map_or((&[][..], false), |stanza| (&stanza.backup, stanza.is_locked()));
         let cluster = self.history.as_ref().map(|history| history.cluster.clone()).unwrap_or_default();
@@ -196,7 +196,7 @@ impl Archivist<'_> {
 
     /// Pushes what the store lacks and the primary still has, such as the log that its predecessor could not archive. Returns whether the
     /// log since the last base backup is whole.
-    async fn mend(&mut self, stanza: Option<&Stanza>, proof: &Proof) -> Result<bool, String> {
+    async fn push_missing(&mut self, stanza: Option<&Stanza>, proof: &Proof) -> Result<bool, String> {
         let Some((stanza, last)) = stanza.and_then(|stanza| Some((stanza, stanza.backup.last()?))) else { return Ok(false) };
         let (log, head) = (self.logs.0.entry(stanza.name.clone()).or_default(), proof.head.segment);
         let first = stanza.backup.iter().find_map(BaseBackup::segments).map_or(head, |(first, _)| first);
